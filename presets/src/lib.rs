@@ -9,6 +9,8 @@ mod error;
 pub mod external;
 pub mod parameters;
 pub mod presets;
+#[doc(hidden)]
+pub mod settings;
 pub mod sizing;
 pub mod step_size;
 pub mod tables;

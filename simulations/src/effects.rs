@@ -12,6 +12,7 @@ use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::planner::averaging_time;
 use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot};
+use driftless_protocol::session::extended::ExtendedOutput;
 use driftless_protocol::session::message::Message;
 
 use crate::checkers::{Caps, Checkers, Promise, Write};
@@ -48,6 +49,12 @@ impl World {
             let Some(session) = self.peers[peer].session.as_mut() else { return Ok(()) };
             let Some(output) = session.poll_output() else { break };
             self.act(peer, output)?;
+        }
+        while let Some(output) = self.peers[peer].session.as_mut().and_then(|session| session.poll_extended())
+        {
+            if let ExtendedOutput::Send(to, message) = output {
+                self.send_bytes(peer, &to, message.to_bytes().into(), None);
+            }
         }
         let Some(session) = self.peers[peer].session.as_ref() else { return Ok(()) };
         let (state, timeout) = (session.state(), session.next_timeout());
@@ -92,12 +99,14 @@ impl World {
             }
             Output::Fetch { root, length, sources } => self.fetch(peer, root, length, &sources),
             Output::Push { root, to, copies, within } => {
-                let offered = Caps::offered(self.peers[peer].key, &to, copies);
+                // With full weights, a small update goes to up to 32 selected members and 16 voters.
+                let is_broadcast = self.charter.features.full_weights && copies == to.len() && copies < 48;
+                let offered = Caps::offered(self.peers[peer].key, &to, if is_broadcast { 1 } else { copies });
                 self.capped(peer, offered)?;
                 self.push(peer, root, &to, copies, within)?;
             }
             Output::Evaluate(job) => {
-                let done = self.now + self.averaging_time(&job).max(COMPUTE);
+                let done = self.now + (self.averaging_time(&job) + self.exact_mean_time(&job)).max(COMPUTE);
                 self.schedule(done, Scheduled::Compute { peer, life, job: Box::new(job) });
             }
             Output::Assemble(job) => {
@@ -114,7 +123,7 @@ impl World {
                 if matches!(work, Work::Train { .. }) {
                     self.peers[peer].trained = self.peers[peer].trained + duration;
                 }
-                let done = self.now + duration;
+                let done = self.now + duration + self.exchange_work(&work);
                 self.schedule(done, Scheduled::Work { peer, life, work });
             }
             // A transfer on a path without access links still arrives, and does no harm.
@@ -245,8 +254,12 @@ impl World {
             let sent = self.checkers.sent(self.peers[from].key, &message);
             sent.map_err(|broken| self.violation(from, broken))?;
         }
-        let bytes: Arc<[u8]> = message.to_bytes().into();
-        let lie: Option<Arc<[u8]>> = lie.map(|lie| lie.to_bytes().into());
+        self.send_bytes(from, to, message.to_bytes().into(), lie.map(|lie| lie.to_bytes().into()));
+        Ok(())
+    }
+
+    /// Sends a message to those of the peers that are connected, or a `lie` to every second one.
+    fn send_bytes(&mut self, from: usize, to: &[PeerKey], bytes: Arc<[u8]>, lie: Option<Arc<[u8]>>) {
         for key in to {
             let Some(to) = self.index(key).filter(|to| self.peers[from].met.contains_key(to)) else {
                 continue;
@@ -256,7 +269,6 @@ impl World {
                 _ => self.transmit_bytes(from, to, bytes.clone(), false),
             }
         }
-        Ok(())
     }
 
     /// How a Byzantine peer alters a message to all its recipients.

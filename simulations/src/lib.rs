@@ -61,6 +61,7 @@ mod overdue;
 pub mod peer;
 #[doc(hidden)]
 pub mod random;
+mod real_costs;
 #[doc(hidden)]
 pub mod record;
 #[doc(hidden)]

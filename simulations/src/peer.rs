@@ -97,6 +97,8 @@ pub struct Peer {
     pub(crate) blobs_from: BTreeMap<usize, u64>,
     /// Bytes that left and arrived, messages and blobs.
     pub(crate) traffic: Traffic,
+    /// The bytes of its messages that have been charged to its uplink.
+    pub(crate) charged_bytes: u64,
     /// Virtual time of all inner steps.
     pub(crate) trained: Span,
     /// When it was switched on and off.
@@ -143,6 +145,7 @@ impl Peer {
             fetched: Vec::new(),
             blobs_from: BTreeMap::new(),
             traffic: Traffic::default(),
+            charged_bytes: 0,
             trained: Span::ZERO,
             switched: Vec::new(),
             ending: None,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use driftless_tests::peers::program::{Running, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, run, text};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -24,7 +24,7 @@ fn stop(mut node: Running) {
 
 #[test]
 fn a_pause_outlasts_a_restart_and_so_does_its_end() {
-    let (_folder, dir, mut creator, _) = create(&[]);
+    let (_folder, dir, mut creator, _) = create(&[LONG_RUN]);
     let command = |word| [word, "--dir", text(&dir)];
     creator.event("block");
     run(command("pause")).done();

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::basics::identity::Signer;
-use driftless_tests::peers::program::{Outcome, Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Outcome, Running, folder_with_text, run, text};
 
 fn new<'a>(dir: &'a Path, more: &[&'a str]) -> Outcome {
     run(["new", "x", "--dir", text(dir)].iter().copied().chain(more.iter().copied()))
@@ -101,7 +101,9 @@ fn a_damaged_manifest_in_a_folder_is_named_and_the_other_sessions_run() {
     let mut ids = Vec::new();
     for name in ["first", "second"] {
         let mut node = Running::start(
-            ["new", name, "--dir", text(&dir), "--data", text(&data), "--period", "2"].iter().chain(&listen),
+            ["new", name, LONG_RUN, "--dir", text(&dir), "--data", text(&data), "--period", "2"]
+                .iter()
+                .chain(&listen),
         );
         ids.push(node.event("founded")["session"].as_str().unwrap().to_owned());
         node.signal(libc::SIGTERM);

@@ -40,8 +40,9 @@ impl Reader {
     fn new() -> Reader {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        std::fs::write(at("plays.txt"), &TINY_SHAKESPEARE[..40_000]).unwrap();
-        std::fs::write(at("other.txt"), &TINY_SHAKESPEARE[40_000..44_000]).unwrap();
+        std::fs::write(at("plays.txt"), &TINY_SHAKESPEARE[..200_000]).unwrap();
+        std::os::unix::fs::symlink(root().join("compute"), at("compute")).unwrap();
+        std::fs::write(at("other.txt"), &TINY_SHAKESPEARE[200_000..204_000]).unwrap();
         std::fs::write(at("chats.jsonl"), chats(600)).unwrap();
         std::fs::copy(root().join("tables/src/tests/data/patients.xlsx"), at("patients.xlsx")).unwrap();
         let row = |at: usize| {

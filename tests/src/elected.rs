@@ -1,7 +1,7 @@
 //! An elected committee of real processes grows from its creator and survives the creator's absence, and a
 //! late joiner verifies its chain.
 
-use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, SMALL, folder_with_text, run, text};
 
 /// TCP, so that a killed process is noticed immediately.
 const LISTEN: &str = "/ip4/127.0.0.1/tcp/0";
@@ -20,6 +20,7 @@ fn a_committee_grows_to_four_and_three_continue_without_the_creator() {
         text(&data),
         "--model",
         SMALL,
+        LONG_RUN,
         "--period",
         "2",
         "--batch",

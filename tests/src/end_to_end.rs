@@ -30,6 +30,7 @@
 //! | `private_data` | two silos train on texts that stay where they are |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
+//! | `same_settings` | `plan`, `new` and the simulator describe one session, whose default length fits its data |
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
 //! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service, `doctor`, and an organizer's changes |
@@ -39,7 +40,7 @@
 //! | `bad_input` | every wrong file, word and port has an error of its own |
 //! | `documents` | their commands run as they stand there; their links and paths exist |
 //! | `terminal` | output that is lost, a hang-up, commands to paste, units |
-//! | `released_paths` | no process: what the library crates offered is still there |
+//! | `released_paths`, `released_e85b8a00` | no process: what the library crates offered is still there, and no exhaustive type has grown |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
 #![allow(unreachable_pub, reason = "a program has no public API")]
@@ -73,6 +74,7 @@ mod private_data;
 mod real_and_simulated;
 mod released_paths;
 mod restricted_networks;
+mod same_settings;
 mod silos;
 mod sites;
 mod sole_voter;

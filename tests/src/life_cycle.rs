@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use driftless_tests::peers::program::{Running, folder_with_text, pid_of, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, folder_with_text, pid_of, run, text};
 
 /// Creates a session whose creator is its only member and voter.
 fn create(dir: &Path, data: &Path) -> Running {
@@ -13,6 +13,7 @@ fn create(dir: &Path, data: &Path) -> Running {
         text(dir),
         "--data",
         text(data),
+        LONG_RUN,
         "--period",
         "2",
         "--listen",

@@ -246,7 +246,7 @@ fn a_refusal_names_the_flag() {
     for (source, flag) in [
         ("--data a.csv", "--tokenizer missing.json"),
         (TEXT, "--label outcome"),
-        (TABLE, "--min-sites 3"),
+        ("--manifest whole.toml --data a.txt", "--min-sites 3"),
         ("--manifest whole.toml --data a.txt", "--seed 1"),
         ("--manifest whole.toml --data a.txt", "--balance"),
         ("--manifest whole.toml --data a.txt", "--committee elected"),

@@ -12,7 +12,10 @@ fn objects(stdout: &str) -> Vec<Value> {
 fn every_method_is_planned_and_one_is_recommended() {
     let arguments = ["plan", "--model", "gpt:small", "--peers", "8", "--steps-per-second", "4"];
     let said = run(arguments).done();
-    assert!(said.contains("Recommended: tern-loco.") && said.contains("sparse-loco"), "{said}");
+    assert!(
+        said.contains("Best preset, if you pass --method: tern-loco.") && said.contains("sparse-loco"),
+        "{said}"
+    );
     let said = objects(&run(arguments.into_iter().chain(["--json"])).done());
     let (recommended, plans) = said.split_last().unwrap();
     assert_eq!((&recommended["event"], &recommended["method"]), (&"recommended".into(), &"tern-loco".into()));

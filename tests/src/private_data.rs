@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
 
-use driftless_tests::peers::program::{Running, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, run, text};
 
 /// Writes the manifest of a session that trains on its creator's private text.
 fn manifest(folder: &Path, own: &Path, dir: &Path) -> PathBuf {
@@ -95,7 +95,8 @@ fn datasets_are_accepted_in_utf_16_and_json_lines() {
 
     let [dir, joiner, data] = ["public", "joiner", "plays.jsonl"].map(at);
     let [dir, joiner, data] = [&dir, &joiner, &data].map(|path| text(path));
-    let mut creator = Running::start(["new", "all", "--data", data, "--dir", dir].into_iter().chain(node));
+    let mut creator =
+        Running::start(["new", "all", LONG_RUN, "--data", data, "--dir", dir].into_iter().chain(node));
     let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut joined =
         Running::start(["join", &invitation, "--data", data, "--dir", joiner].into_iter().chain(node));

@@ -1,6 +1,6 @@
 //! A sole-voter session: a member dies, the creator restarts, and the member comes back.
 
-use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, SMALL, folder_with_text, run, text};
 
 #[test]
 fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
@@ -21,6 +21,7 @@ fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
         SMALL,
         "--least-step",
         "100000",
+        LONG_RUN,
         "--period",
         "2",
         "--threads",

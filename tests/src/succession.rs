@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use driftless::store::offline::{Offline, find};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::state::Page;
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, folder_with_text, run, text};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -30,8 +30,19 @@ impl Orphaned {
 fn orphaned() -> Orphaned {
     let (folder, data) = folder_with_text();
     let [creator, heir] = ["founder", "heir"].map(|name| folder.path().join(name));
-    let new =
-        ["new", "plays", "--dir", text(&creator), "--data", text(&data), "--period", "2", "--batch", "2"];
+    let new = [
+        "new",
+        "plays",
+        "--dir",
+        text(&creator),
+        "--data",
+        text(&data),
+        LONG_RUN,
+        "--period",
+        "2",
+        "--batch",
+        "2",
+    ];
     let mut new = Running::start(new.into_iter().chain(LISTEN));
     let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&heir)].into_iter().chain(LISTEN));

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-use driftless_tests::peers::program::{Outcome, Running, path, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Outcome, Running, path, run, text};
 
 const DEMO: [&str; 6] = ["--json", "demo", "--peers", "1", "--model", "mlp:64-32-10"];
 
@@ -57,8 +57,17 @@ fn what_status_suggests_can_be_pasted_and_is_what_run_does() {
     let (dir, data) = (folder.path().join("Anna's $HOME"), folder.path().join("digits.csv"));
     std::fs::write(&data, driftless_compute::DIGITS).unwrap();
     let here = |command| run([command, "--dir", text(&dir)]);
-    let mut creator =
-        Running::start(["new", "x", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"]);
+    let mut creator = Running::start([
+        "new",
+        "x",
+        LONG_RUN,
+        "--dir",
+        text(&dir),
+        "--data",
+        text(&data),
+        "--listen",
+        "127.0.0.1:0",
+    ]);
     creator.event("block");
     creator.signal(libc::SIGINT);
     assert_eq!(creator.wait(), Some(0));

@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use driftless_tests::peers::program::{eventually, kill, path, run, text};
+use driftless_tests::peers::program::{LONG_RUN, eventually, kill, path, run, text};
 use serde_json::Value;
 
 /// A node that is killed when the test ends.
@@ -32,7 +32,7 @@ fn train(folder: &Path, stdout: PipeWriter, stderr: Stdio) -> Node {
     std::fs::write(&data, driftless_compute::DIGITS).unwrap();
     let mut command = Command::new(path());
     command.args(["--json", "new", "x", "--dir", text(&dir), "--data", text(&data), "--threads", "1"]);
-    command.args(["--no-upnp", "--listen", "127.0.0.1:0"]);
+    command.args([LONG_RUN, "--no-upnp", "--listen", "127.0.0.1:0"]);
     let node = Node(command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).spawn().unwrap());
     eventually("block 3", || {
         let status: Value =

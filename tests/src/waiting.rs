@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use driftless_tests::hosts::{Families, Internet, Person};
-use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
+use driftless_tests::peers::program::{LONG_RUN, Running, SMALL, folder_with_text, run, text};
 use serde_json::Value;
 
 use super::two_machines::{counts, takes_part};
 
 /// Creates a session with a block every `period` steps, and returns it with its invitation.
 fn create(dir: &Path, data: &Path, period: &str) -> (Running, String) {
-    let argv = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
+    let argv = ["new", "plays", LONG_RUN, "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
     let folders = ["--model", SMALL, "--least-step", "100000", "--dir", text(dir), "--data", text(data)];
     let mut creator = Running::start(argv.into_iter().chain(folders));
     let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();

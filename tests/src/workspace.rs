@@ -232,8 +232,8 @@ fn a_layer_of_the_protocol_uses_only_those_below_it() {
 }
 
 /// What every part of a session may use, from the bottom up.
-const SESSION_BASE: [&str; 6] =
-    ["message", "machines", "event.rs", "ground.rs", "context.rs", "readiness.rs"];
+const SESSION_BASE: [&str; 7] =
+    ["message", "machines", "event.rs", "extended.rs", "ground.rs", "context.rs", "readiness.rs"];
 /// The parts of a session, from the bottom up.
 const SESSION_PARTS: [&str; 7] =
     ["collect", "contribute", "one_byte", "decide", "follow", "participation", "restart"];

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use driftless_platform::machine::{free_disk, free_memory};
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::{DataFile, Held};
-use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
 use serde::Serialize;
 
-use crate::creation::expected::LATENCY;
 use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
 use crate::daemon::limits::{Guard, bytes_of};
@@ -24,10 +23,6 @@ use crate::terminal::output::{bytes, duration};
 use driftless_tables::preparation::sharding::is_sharded;
 
 const DAY: f64 = 86_400.0;
-/// The speed that is assumed for a thread, in operations per second, if the session reports none.
-const THREAD_SPEED: f64 = 30e9;
-/// The size that is assumed for a script's sample, which the manifest does not tell: a short text, or an image's patches.
-const SCRIPT_TOKENS: f64 = 256.0;
 /// A download, and a day's traffic or the disk space, are large from these sizes on.
 const LARGE_DOWNLOAD: u64 = 1_000_000_000;
 const LARGE: u64 = 10_000_000_000;
@@ -49,6 +44,8 @@ pub(super) struct Costs {
     disk: u64,
     sent_per_day: u64,
     received_per_day: u64,
+    /// The updates, and at most this peer's allowance for snapshots and checkpoints.
+    written_per_day: u64,
     /// `None` if the session has no end.
     seconds_left: Option<u64>,
 }
@@ -62,6 +59,11 @@ pub(super) struct DatasetCopy {
     pub is_whole: bool,
 }
 
+/// Snapshots and checkpoints get what the `updates` leave of the `allowance`, but at least a fifth of it and at most three fifths.
+fn written_per_day(updates: u64, allowance: u64) -> u64 {
+    updates.saturating_add(allowance.saturating_sub(updates).clamp(allowance / 5, allowance / 5 * 3))
+}
+
 impl Costs {
     pub(super) fn of(
         charter: &Charter,
@@ -70,7 +72,9 @@ impl Costs {
         config: &Config,
         copy: DatasetCopy,
     ) -> Costs {
-        let (manifest, threads) = (&charter.manifest, config.compute.threads as u32);
+        let changed = activity.map(|activity| activity.apply_changes(&charter.manifest));
+        let (manifest, threads) =
+            (changed.as_ref().unwrap_or(&charter.manifest), config.compute.threads as u32);
         let parameters = manifest.model.parameters();
         let voters = invitation.seats.len().max(1) as u32;
         let others = activity.map_or(0, |activity| activity.members).max(voters);
@@ -78,20 +82,15 @@ impl Costs {
             true => (Role::Contributor, Peers { contributors: others + 1, voters, followers: 0 }),
             false => (Role::Follower, Peers { contributors: others, voters, followers: 1 }),
         };
-        let per_sample =
-            if manifest.model.is_external() { SCRIPT_TOKENS } else { manifest.model.context().into() };
-        // A forward and a backward pass take about six operations per parameter and token.
-        let per_step = 6.0 * parameters as f64 * f64::from(manifest.training.batch) * per_sample;
+        let usual = ExpectedPeers::default().circumstances(manifest);
         let measured = activity.and_then(|activity| activity.steps_per_second);
         let own = Line { up: config.caps.up, down: config.caps.down };
         let done = activity.map_or(manifest.origin.progress().tokens, |activity| activity.tokens);
         let around = Circumstances {
             peers,
             lines: ByRole::new(|other| if other == role { own } else { Line::default() }),
-            latency: Span::millis(LATENCY),
-            steps_per_second: measured
-                .unwrap_or(THREAD_SPEED * f64::from(threads) / per_step)
-                .clamp(1e-6, 1e4),
+            latency: usual.latency,
+            steps_per_second: measured.unwrap_or(usual.steps_per_second).clamp(1e-6, 1e4),
             threads,
             tokens: manifest
                 .stop_at
@@ -131,6 +130,7 @@ impl Costs {
             disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
             sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
             received_per_day: (received / plan.pace.seconds * DAY) as u64,
+            written_per_day: written_per_day(needs.disk.written_a_day, config.writes_per_day),
             seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),
         }
     }
@@ -144,6 +144,7 @@ impl Costs {
             ("download", bytes(self.download)),
             ("memory", bytes(self.memory)),
             ("disk", format!("up to {}", bytes(self.disk))),
+            ("disk writes a day", format!("up to {}", bytes(self.written_per_day))),
             (
                 "traffic a day",
                 format!("{} up, {} down", bytes(self.sent_per_day), bytes(self.received_per_day)),

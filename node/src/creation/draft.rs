@@ -7,6 +7,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Manifest, Origin, STRICT_RULES, SignedManifest};
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::planner::Circumstances;
 
 use super::config::NewSession;
 use super::listing::list_file;
@@ -18,6 +19,8 @@ pub(super) struct Draft {
     pub manifest: Manifest,
     /// Whether its end is only the default, and was not asked for.
     pub has_default_end: bool,
+    /// The expected peers with their speed at its batch size, if its settings were decided for them.
+    pub around: Option<Circumstances>,
     files: SessionFiles,
     /// A state with the initial parameters, unless they follow from the seed.
     imported: Option<State>,
@@ -47,7 +50,7 @@ impl Draft {
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, has_default_end: false, files, imported })
+        Ok(Draft { manifest, has_default_end: false, around: None, files, imported })
     }
 
     /// Moves the session to the requested rules, or else to the newest.

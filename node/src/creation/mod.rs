@@ -15,8 +15,8 @@
 pub(crate) mod config;
 pub(crate) mod disclosure;
 mod draft;
-pub(crate) mod expected;
 pub(crate) mod fine_tuning;
+pub(crate) mod forecast;
 pub(crate) mod hub;
 mod listing;
 pub(crate) mod private_texts;

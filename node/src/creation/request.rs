@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_presets::crowd;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
+use driftless_presets::settings::{ExpectedPeers, Requested, Start};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
     Admission, Data, DeadlineBounds, EXTENSIBLE_RULES, Houses, Manifest, ManifestError, Pacing, Preset,
@@ -12,10 +12,10 @@ use driftless_protocol::agreed::manifest::{
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
+use driftless_protocol::planner::Circumstances;
 use driftless_protocol::{Hash, PeerKey};
 
 use super::config::{NewSession, Overrides, SessionConfig, TermsError, random_seed};
-use super::expected::ExpectedPeers;
 use super::source::{Source, model};
 use crate::error::CommandError;
 use crate::privacy::Budget;
@@ -59,6 +59,8 @@ pub(crate) struct Created {
     pub budget: Option<Budget>,
     /// Whether the session's end is only the default. Its creator then stays online after it.
     pub has_default_end: bool,
+    /// The expected peers with their speed at the chosen batch size, if the settings were decided for them.
+    pub around: Option<Circumstances>,
 }
 
 /// Which peers vote.
@@ -131,6 +133,13 @@ impl Request {
         if !matches!(self.source, Source::Manifest(_)) {
             draft = draft.with_rules(self.rules)?;
         }
+        if let Some(members) =
+            self.sites.minimum.filter(|members| *members > draft.manifest.required_members())
+        {
+            let mut extensions = draft.manifest.extensions();
+            extensions.min_members = members;
+            draft.manifest.set_extensions(extensions);
+        }
         if draft.manifest.features().extensions {
             let mut extensions = draft.manifest.extensions();
             extensions.owner = Some(creator.signer.key());
@@ -144,7 +153,12 @@ impl Request {
             }
             draft.manifest.set_extensions(extensions);
         }
-        Ok(Created { has_default_end: draft.has_default_end, session: draft.sign(creator.signer)?, budget })
+        Ok(Created {
+            has_default_end: draft.has_default_end,
+            around: draft.around,
+            session: draft.sign(creator.signer)?,
+            budget,
+        })
     }
 
     /// Whether the session ends with its schedule, unless it has an end already. Older rules keep the default of their release.
@@ -166,18 +180,31 @@ impl Request {
 
     /// The method that was given, or the default for this model and the other choices.
     pub(crate) fn method(&self, model: &Model) -> MethodName {
-        if self.is_for_crowd() {
-            return MethodName::TernLoCo;
+        match self.source {
+            Source::Untrained(_) => self.requested().method(model, self.sites.are_private),
+            _ => {
+                let is_pretrained = matches!(self.source, Source::Pretrained(_) | Source::Parent(_));
+                method_for(
+                    model,
+                    &self.overrides,
+                    is_pretrained,
+                    self.sites.are_private || self.privacy.is_some(),
+                )
+            }
         }
-        let is_pretrained = matches!(self.source, Source::Pretrained(_) | Source::Parent(_));
-        method_for(model, &self.overrides, is_pretrained, self.sites.are_private || self.privacy.is_some())
     }
 
-    /// Whether the planner chooses the method's settings and the inner optimizer's together.
-    pub(crate) fn is_for_crowd(&self) -> bool {
-        let Source::Untrained(model) = &self.source else { return false };
-        let is_shared = !self.sites.are_private && self.privacy.is_none();
-        is_shared && crowd::suits(&model.preset.model, &self.overrides, self.rules)
+    /// The input of the function that decides the settings, for a built-in model or a script.
+    pub(crate) fn requested(&self) -> Requested {
+        let start = match &self.source {
+            Source::Untrained(model) => Start::Scratch(model.preset.clone().into()),
+            Source::Script(_) => Start::Script,
+            _ => Start::Pretrained,
+        };
+        let mut requested = Requested::new(start, self.overrides, self.peers);
+        (requested.rules, requested.adds_noise, requested.has_pacing) =
+            (self.rules, self.privacy.is_some(), self.pacing.is_some());
+        requested
     }
 
     /// The configuration that applies to every kind of session.

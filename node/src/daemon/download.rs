@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use data_encoding::BASE64;
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::agreed::membership::ControlPage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -24,13 +24,31 @@ pub(crate) struct Inspection {
     pub activity: Option<Activity>,
 }
 
-/// The state of a session at its latest snapshot, as one peer claims.
+/// The latest state of a session, as one peer claims.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Activity {
     pub members: u32,
     pub tokens: u64,
-    /// The median speed of the members that have been counted.
+    /// The mean speed of the members that have been counted.
     pub steps_per_second: Option<f64>,
+    /// The end that the owner has set, in tokens.
+    pub end: Option<u64>,
+    /// The period that the owner has set.
+    pub period: Option<u32>,
+}
+
+impl Activity {
+    /// The manifest with the owner's changes that affect its cost. The claims are not verified, so impossible ones are ignored.
+    pub(crate) fn apply_changes(&self, original: &Manifest) -> Manifest {
+        let mut manifest = Manifest { stop_at: self.end.or(original.stop_at), ..original.clone() };
+        if let Some(period) = self.period {
+            let mut extensions = manifest.extensions();
+            extensions.timed_rounds = None;
+            manifest.set_extensions(extensions);
+            manifest.method.set_period(period);
+        }
+        if manifest.check().is_ok() { manifest } else { original.clone() }
+    }
 }
 
 impl Inspection {
@@ -44,11 +62,21 @@ pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Insp
     let (manifest, peer) = node.fetch_manifest(invitation).await?;
     let page = node.fetch_control_page(invitation.session, peer).await;
     let activity = page.and_then(|bytes| ControlPage::from_bytes(&bytes).ok()).map(|page| {
-        let mut speeds: Vec<u32> =
-            page.members.iter().map(|member| member.speed).filter(|speed| *speed > 0).collect();
-        speeds.sort_unstable();
-        let steps_per_second = speeds.get(speeds.len() / 2).map(|speed| f64::from(*speed) / 1000.0);
-        Activity { members: page.members.len() as u32, tokens: page.counted_tokens, steps_per_second }
+        let speeds: Vec<f64> = page
+            .members
+            .iter()
+            .map(|member| f64::from(member.speed) / 1000.0)
+            .filter(|speed| *speed > 0.0)
+            .collect();
+        let steps_per_second = (!speeds.is_empty()).then(|| speeds.iter().sum::<f64>() / speeds.len() as f64);
+        let (end, period) = (page.changed_end(), page.changed_periods().next());
+        Activity {
+            members: page.members.len() as u32,
+            tokens: page.counted_tokens,
+            steps_per_second,
+            end,
+            period,
+        }
     });
     Ok(Inspection { manifest: BASE64.encode(&manifest.to_bytes()), activity })
 }

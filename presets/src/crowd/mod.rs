@@ -1,6 +1,7 @@
 //! The default session for training a language model from scratch: TernLoCo, with the batch size, the period and the codecs
 //! that reach a loss soonest with the expected peers and links.
 
+mod short_rounds;
 mod training;
 mod worth;
 
@@ -42,6 +43,13 @@ pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
     let is_open =
         given.method.is_none() && given.codec.is_none() && given.learning_rate.is_none() && !given.strict;
     model.is_of_texts() && is_open && is_mean && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+}
+
+/// The number of tokens that take as long as one step of Muon. That is 300 width^3 operations per layer, and a token 72 width^2.
+#[doc(hidden)]
+#[must_use]
+pub fn muon_tokens(model: &Model) -> f64 {
+    4.0 * training::width(model)
 }
 
 /// The fragments that a model's size asks for. Each takes a step of the period.
@@ -144,7 +152,7 @@ impl Crowd {
             .map(|line| line.up.limit().unwrap_or(u64::MAX));
         let mut manifests = Vec::new();
         for combine in self.rules(given) {
-            let mut manifest = Manifest { combine, ..given.clone() };
+            let mut manifest = Manifest { combine, slowest_link: self.admitted_link(given), ..given.clone() };
             manifests.push(manifest.clone());
             if combine.encoding().is_some() && self.around.peers.voters > 2 && voter > contributor {
                 let mut extensions = manifest.extensions();
@@ -224,13 +232,22 @@ impl Crowd {
     }
 
     fn estimate(&self, given: &Manifest, manifest: Manifest) -> Choice {
-        // Muon takes 300 width^3 operations per layer, and a token 72 width^2.
-        let overhead = if self.counts_optimizer { 4.0 * training::width(&given.model) } else { 0.0 };
+        let overhead = if self.counts_optimizer { muon_tokens(&given.model) } else { 0.0 };
         let time = |of: &Manifest| f64::from(of.training.batch) * f64::from(of.model.context()) + overhead;
         let steps_per_second = self.around.steps_per_second * time(given) / time(&manifest);
         let around = Circumstances { steps_per_second, ..self.around };
         let plan = (self.plan)(&manifest, &around);
         Choice { worth: Worth::of(&manifest, &around, &plan, overhead), manifest, around, plan }
+    }
+
+    /// The minimum bandwidth. A link is not refused for being slower than a default that this session does not need.
+    fn admitted_link(&self, manifest: &Manifest) -> u64 {
+        let links = [self.around.lines.voter.up, self.around.lines.contributor.up];
+        links
+            .into_iter()
+            .filter_map(|up| up.limit())
+            .map(|rate| rate.div_ceil(2))
+            .fold(manifest.slowest_link, u64::min)
     }
 
     /// Adds the settings that follow from the chosen ones.
@@ -246,12 +263,7 @@ impl Crowd {
             manifest.snapshot_every =
                 manifest.snapshot_every.saturating_mul(manifest.method.fragments().into());
         }
-        // A link is not refused for being slower than a default that this session does not need.
-        let slowest = [around.lines.voter.up, around.lines.contributor.up]
-            .into_iter()
-            .filter_map(|up| up.limit())
-            .min();
-        manifest.slowest_link = manifest.slowest_link.min(slowest.map_or(u64::MAX, |rate| rate.div_ceil(2)));
+        manifest.slowest_link = self.admitted_link(&manifest);
         choice.manifest = Manifest { rules: EXTENSIBLE_RULES, max_lag: manifest.usual_max_lag(), ..manifest };
         choice
     }

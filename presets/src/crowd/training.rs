@@ -48,7 +48,7 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
 }
 
 /// Two significant digits, so that a manifest is readable and does not depend on the last bit of `powf`.
-fn rounded(value: f64) -> f32 {
+pub(super) fn rounded(value: f64) -> f32 {
     format!("{value:.1e}").parse().unwrap_or(value as f32)
 }
 

@@ -192,7 +192,7 @@ impl Charter {
 
     /// Members that have to join before anything is counted.
     pub fn awaited(&self, control: &ControlPage) -> usize {
-        let together = usize::from(self.manifest.data.start_with());
+        let together = usize::from(self.manifest.required_members());
         let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
         let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
         match scheduled || control.closed.iter().any(|closed| *closed > 0) {

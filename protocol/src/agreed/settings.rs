@@ -2,8 +2,17 @@
 
 use super::block::Change;
 use super::charter::Charter;
-use super::membership::{ControlPage, LeaseRules};
+use super::manifest::TimedRounds;
+use super::membership::{ControlPage, LeaseRules, MISSED_LIMIT};
 use crate::basics::identity::PeerKey;
+use crate::basics::time::Span;
+
+/// A growing lease holds at most this many steps.
+pub(super) const MAX_LEASED_STEPS: u32 = 1 << 16;
+/// With timed rounds, a slow member's step may outlast many of them. It may miss as many as fit into this time, ...
+const MISSED_TIME: Span = Span::seconds(60);
+/// ... up to this many, which is less than the life of its leases.
+const MAX_MISSED_LIMIT: u64 = 60;
 
 impl Charter {
     /// The present owner and the former ones, the latest first.
@@ -58,6 +67,20 @@ impl Charter {
         control.changed_periods().next().unwrap_or(self.manifest.method.period())
     }
 
+    /// The least length of a round, if rounds are set by time. A period that the owner sets ends that.
+    #[doc(hidden)]
+    pub fn timed_rounds(&self, control: &ControlPage) -> Option<TimedRounds> {
+        self.features.timed_rounds.filter(|_| control.changed_periods().next().is_none())
+    }
+
+    /// A member is removed once it has missed this many slots in a row. In an open session, misses widen its clipping threshold,
+    /// so the limit stays low.
+    pub(crate) fn missed_limit(&self) -> u16 {
+        let rounds = self.features.timed_rounds.filter(|_| self.features.full_weights);
+        let slots = rounds.map_or(0, |rounds| MISSED_TIME.0 / rounds.time.0.max(1));
+        MISSED_LIMIT.max(slots.min(MAX_MISSED_LIMIT) as u16)
+    }
+
     /// The lease sizes for the present period.
     pub(crate) fn leases(&self, control: &ControlPage) -> LeaseRules {
         self.leases_for(control.changed_periods().next().unwrap_or(self.manifest.largest_steps()))
@@ -66,6 +89,7 @@ impl Charter {
     /// The most steps that one contribution may stand for. It never falls, so that work under way stays valid.
     pub(crate) fn largest_claim(&self, control: &ControlPage) -> u64 {
         let longest = control.changed_periods().fold(self.manifest.largest_steps(), u32::max);
+        let longest = if self.features.growing_leases { longest.max(MAX_LEASED_STEPS) } else { longest };
         (u64::from(self.manifest.max_lag) + 2) * u64::from(longest)
     }
 }

@@ -130,17 +130,28 @@ pub(crate) fn aggregate_on(
             shares.iter().zip(&norms).map(unit).collect()
         }
     };
-    threads.sum(rules.codec, out, |section, sums| {
-        sums.fill(0.0);
-        for (contribution, weight) in contributions.iter().zip(&weights) {
-            rules.codec.add_checked(&contribution.bytes[section.bytes.clone()], *weight, sums);
-        }
-    });
+    weighted_sum(threads, rules.codec, contributions, &weights, out);
     if rules.combine == Combine::RadialDirectional {
         let lengths = shares.iter().zip(&clips).zip(&norms).map(|((share, clip), norm)| share * clip * norm);
         set_length(out, lengths.fold(0.0, |sum, length| sum + length));
     }
     Ok(Aggregate { norms, weights })
+}
+
+/// Writes the weighted sum of checked contributions into `out`.
+pub(super) fn weighted_sum(
+    threads: Threads,
+    codec: Codec,
+    contributions: &[Contribution],
+    weights: &[f32],
+    out: &mut [f32],
+) {
+    threads.sum(codec, out, |section, sums| {
+        sums.fill(0.0);
+        for (contribution, weight) in contributions.iter().zip(weights) {
+            codec.add_checked(&contribution.bytes[section.bytes.clone()], *weight, sums);
+        }
+    });
 }
 
 /// Rescales a mean of directions to `length`. If the directions cancelled out, it stays 0.
@@ -153,7 +164,7 @@ fn set_length(direction: &mut [f32], length: f32) {
 }
 
 /// Also checks the payloads.
-fn norms(
+pub(super) fn norms(
     threads: Threads,
     codec: Codec,
     contributions: &[Contribution],

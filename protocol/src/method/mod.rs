@@ -14,6 +14,7 @@ mod encoded_mean;
 pub mod error_feedback;
 pub mod fedcompass;
 pub mod fedhyper;
+pub(crate) mod full_weights;
 pub mod masking;
 mod name;
 pub mod norm;

@@ -272,9 +272,22 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
     let again = once.exchange > control::RESENT_AFTER;
     let messages = bytes(again);
     let cycle = pace::cycle(around, &streams, &deliveries, &messages).max(once.exchange);
-    let steps =
-        stretched(manifest, steps, once.exchange * around.steps_per_second, cycle * around.steps_per_second);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+    let steps = match manifest.features().timed_rounds {
+        Some(rounds) => {
+            let (step, end) = (1e6 / around.steps_per_second, manifest.stop_at.unwrap_or(u64::MAX) as f64);
+            let least =
+                rounds.length(Span(step as u64), Span((end / tokens / f64::from(selected) * step) as u64));
+            ((least.0 as f64 / step).round().max((cycle * around.steps_per_second).ceil()) as u32)
+                .clamp(1, 1 << 20)
+        }
+        None => stretched(
+            manifest,
+            steps,
+            once.exchange * around.steps_per_second,
+            cycle * around.steps_per_second,
+        ),
+    };
     let round = f64::from(steps) * tokens * f64::from(selected);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
     let pace = pace::pace(manifest, around, steps, &streams, &deliveries, &messages);

@@ -37,6 +37,8 @@ pub const ON_A_LINE: f64 = WIRE * HEADERS * SENT_AGAIN / CARRIED;
 /// One-way trips from a contribution to its announcement: a push is offered, accepted, sent and
 /// acknowledged, and then announced.
 const PUSH_AND_ANNOUNCE: f64 = 5.0;
+/// The trips of a push that is announced at once.
+const PUSH: f64 = 3.0;
 /// A request and its answer.
 const FETCH: f64 = 2.0;
 /// The proposal and two votes.
@@ -78,6 +80,10 @@ pub(super) struct Stream {
     applying: f64,
     /// The slots whose exchanges may be under way at a time.
     overlapping: usize,
+    /// Whether the round trips of an exact mean count towards the time for which its exchange blocks later ones.
+    counts_trips: bool,
+    /// Whether every update goes straight to all members.
+    is_direct: bool,
 }
 
 /// The streams of a session whose updates have these lengths.
@@ -86,7 +92,14 @@ pub(super) fn streams(manifest: &Manifest, peers: &Peers, selected: u32, blobs: 
     let stream = |(values, blob): (u64, &u64)| {
         let seconds = |updates: u32| averaging_time(manifest, values, updates.into()).0 as f64 / 1e6;
         let voting = f64::from(peers.voters.min(2)) * seconds(selected);
-        Stream { blob: *blob as f64 * ON_A_LINE, voting, applying: seconds(0), overlapping }
+        Stream {
+            blob: *blob as f64 * ON_A_LINE,
+            voting,
+            applying: seconds(0),
+            overlapping,
+            counts_trips: manifest.counts_full_work(),
+            is_direct: manifest.pushes_to_all(selected as usize),
+        }
     };
     fragments.iter().map(|fragment| fragment.len).zip(blobs).map(stream).collect()
 }
@@ -182,7 +195,7 @@ fn through(bytes: f64, rate: Rate) -> f64 {
 /// An exchange of one stream. Followers are not waited for.
 fn exchange(
     around: &Circumstances,
-    &Stream { blob, voting, applying, overlapping }: &Stream,
+    &Stream { blob, voting, applying, overlapping, counts_trips, is_direct }: &Stream,
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
 ) -> Exchange {
@@ -215,16 +228,19 @@ fn exchange(
         through((one.sent - one.sent_first - forwarded) * blob, line.up).max(through(down * blob, line.down))
     });
     let transfer = (first + if others { second * deliveries.swarm.unwrap_or(1.0) } else { 0.0 }).max(line);
+    let transfer = if is_direct { line } else { transfer };
     let mut ways = 0.0;
     if peers.count() > 1 {
-        ways += PUSH_AND_ANNOUNCE;
-        ways += if deliveries.voters_fetch { FETCH } else { 0.0 };
+        let fetch = if is_direct { 0.0 } else { FETCH };
+        ways += if is_direct { PUSH } else { PUSH_AND_ANNOUNCE };
+        ways += if deliveries.voters_fetch { fetch } else { 0.0 };
         ways += if peers.voters > 1 { VOTES } else { 0.0 };
-        ways += if others { BLOCK + FETCH } else { 0.0 };
+        ways += if others { BLOCK + fetch } else { 0.0 };
     }
     let computing = voting + if others { applying } else { 0.0 };
     let whole = transfer + ways * around.latency.0 as f64 / 1e6 + computing;
     let line = match deliveries.swarm {
+        None if counts_trips => line.max(whole / overlapping as f64),
         None => line,
         // A peer pushes its next contribution only once it has the result, so the two halves do not overlap.
         Some(_) if overlapping == 1 => whole,

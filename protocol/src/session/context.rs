@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::event::{Event, Output, Record};
+use super::extended::ExtendedOutput;
 use super::ground::Ground;
 use super::machines::consensus::Seats;
 use super::machines::writes::Writes;
@@ -25,6 +26,10 @@ use crate::basics::time::{Span, Time};
 
 /// The limit on reachable peers that are tracked: all members, and as many non-members.
 pub(super) const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
+/// The most extended outputs that wait for the driver.
+const MAX_EXTENDED: usize = 1024;
+/// The most blobs of queued blocks that are fetched at a time.
+pub(super) const MAX_BLOBS_AHEAD: usize = 128;
 /// A voter that sends nothing for this long, not even its head, is considered absent.
 pub(super) const SILENT: Span = Span::seconds(25);
 /// The limit on joins, leaves and bans that wait for a block.
@@ -103,6 +108,7 @@ pub(super) struct Context {
     /// The disk's daily budget.
     pub writes: Writes,
     pub outputs: VecDeque<Output>,
+    pub extended: VecDeque<ExtendedOutput>,
 }
 
 impl Context {
@@ -131,6 +137,7 @@ impl Context {
             writes: Writes::new(now, options.writes_per_day),
             options: Options { ticket, ..options },
             outputs: VecDeque::new(),
+            extended: VecDeque::new(),
         }
     }
 
@@ -311,6 +318,14 @@ impl Context {
         }
     }
 
+    /// Queues an extended output. The oldest is dropped if the driver does not take them.
+    pub fn extend(&mut self, output: ExtendedOutput) {
+        if self.extended.len() == MAX_EXTENDED {
+            self.extended.pop_front();
+        }
+        self.extended.push_back(output);
+    }
+
     /// Has a record written, durably before anything that follows.
     pub fn persist(&mut self, record: Record) {
         self.outputs.push_back(Output::Persist { sync: true, record });
@@ -324,6 +339,7 @@ impl Context {
     pub fn holdings(&self, to: Tell<'_>) {
         report_size(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
         report_size(to, "voters heard", self.heard_at.len(), MAX_SEATS);
+        report_size(to, "extended outputs", self.extended.len(), MAX_EXTENDED);
         report_size(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
         self.charter.cache.holdings(to);
     }
@@ -342,13 +358,13 @@ impl Context {
 
     /// Blobs that are known to be in the store: as many were pushed here before they are announced.
     pub fn held_at_most(&self) -> usize {
-        2 * self.announced_at_most() + MAX_PENDING
+        2 * self.announced_at_most() + MAX_PENDING + MAX_BLOBS_AHEAD
     }
 
     /// Blobs that may be asked for at one time.
     pub fn fetched_at_most(&self) -> usize {
         let of_blocks = (MAX_CHECKING + 1) * limits::BLOBS;
-        self.announced_at_most() + self.charter.shape().most_pages() + of_blocks
+        self.announced_at_most() + self.charter.shape().most_pages() + of_blocks + MAX_BLOBS_AHEAD
     }
 }
 

@@ -5,6 +5,7 @@
 //! [`Session::handle_timeout`] when the time that [`Session::next_timeout`] names has come; after each
 //! of them it drains [`Session::poll_output`] and acts on the outputs in order. Time never goes back.
 //! `Output::Persist` with `sync` is a barrier. After `Output::Finished` the session takes no more input.
+//! [`Session::handle_extended`] and [`Session::poll_extended`] do the same for newer inputs and outputs.
 //!
 //! # Parts
 //! Each part owns its state, and may use only the parts above it in this table. It receives the
@@ -36,6 +37,7 @@ pub mod contribute;
 #[doc(hidden)]
 pub mod decide;
 pub mod event;
+pub mod extended;
 mod flow;
 #[allow(unreachable_pub)]
 #[doc(hidden)]
@@ -199,7 +201,7 @@ impl Session {
         let matters = self.matters(&input);
         match input {
             Input::Message { from, message } => self.handle_message(now, from, message),
-            Input::Connected(peer) => self.peer_connected(peer),
+            Input::Connected(peer) => self.peer_connected(now, peer),
             Input::Disconnected(peer) => self.peer_disconnected(peer),
             Input::Restarted(peer) => self.peer_restarted(peer),
             Input::BlobStored(root) => {
@@ -221,7 +223,7 @@ impl Session {
                 self.candidate_done(
                     now,
                     id,
-                    result.map(|state| Computed { state, sample: None, pieces: Vec::new() }),
+                    result.map(|state| Computed { state, sample: None, pieces: Vec::new(), empty: None }),
                 );
             }
             Input::Computed { id, result } => self.candidate_done(now, id, result),
@@ -289,6 +291,7 @@ impl Session {
             participation.ending_timeout(cx, self.done_at),
             contribute.outgoing.next_push(),
             contribute.masks.timeout(),
+            contribute.training.timeout(),
         ];
         let some = some
             .into_iter()
@@ -327,7 +330,10 @@ impl Session {
             self.speak_again(now);
         }
         self.vote_late(now);
+        // The clock decides the engine's next command, and that command decides whether this peer will be in time.
+        self.announce_skips(now);
         self.work(now);
+        self.announce_skips(now);
         if self.send_mask_message(now) {
             self.vote(now);
         }

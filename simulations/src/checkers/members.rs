@@ -20,6 +20,8 @@ pub struct Members {
     contributors: usize,
     /// An abandoned round of secure aggregation is held only against the sites that its roster lacks.
     masked: bool,
+    /// The missed slots after which a member must be removed.
+    limit: u32,
     missed: BTreeMap<(PeerKey, u16), u32>,
 }
 
@@ -28,7 +30,11 @@ impl Members {
     pub fn new(charter: &Charter) -> Members {
         let contributors = usize::from(charter.manifest.max_contributors);
         let (session, masked) = (charter.session, charter.is_masked());
-        Members { session, contributors, masked, missed: BTreeMap::new() }
+        // Invited members may miss a minute of timed rounds, up to 60 of them.
+        let rounds = charter.features.timed_rounds.filter(|_| charter.features.full_weights);
+        let limit =
+            rounds.map_or(MISSED, |rounds| ((60_000_000 / rounds.time.0.max(1)) as u32).clamp(MISSED, 60));
+        Members { session, contributors, masked, limit, missed: BTreeMap::new() }
     }
 
     /// A block leads from one control page to the next.
@@ -46,7 +52,7 @@ impl Members {
             self.close(before, block, closing);
             if closing.slot.stream == 0 {
                 // Inactive members are removed when a slot of stream 0 closes.
-                let missed = self.missed.iter().filter(|(_, missed)| **missed >= MISSED);
+                let missed = self.missed.iter().filter(|(_, missed)| **missed >= self.limit);
                 silent.extend(missed.map(|((key, _), _)| *key));
             }
         }
@@ -66,7 +72,7 @@ impl Members {
                 Some(join) => may_join(before, block, scope, join)?,
                 None if stays => {}
                 None if old.contains(key) => {
-                    return Err(format!("{} missed {MISSED} slots and stays a member", key.short()));
+                    return Err(format!("{} missed {} slots and stays a member", key.short(), self.limit));
                 }
                 None => return Err(format!("{} became a member without asking to join", key.short())),
             }

@@ -52,6 +52,8 @@ pub(crate) struct Task {
     pub weights: Weights,
     /// Holds converted texts and the token cache.
     pub scratch: TempDir,
+    /// Whether the scenario has `real-costs`.
+    pub has_real_costs: bool,
 }
 
 impl Task {

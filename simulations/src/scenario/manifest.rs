@@ -1,17 +1,17 @@
 //! Builds a scenario's manifest: the presets of its model and method, its overrides, and then its `[session]` table.
 
-use driftless_presets::crowd::{self, Crowd, Worth};
+use driftless_presets::crowd::Worth;
 use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for, method_for, rules_for};
 use driftless_presets::presets::Overrides;
-use driftless_presets::sizing::{Open, Sizing};
+use driftless_presets::settings::{self, ExpectedPeers, Requested, Start};
+use driftless_presets::sizing::Open;
 use driftless_presets::{TermsError, step_size, tuning};
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, EXTENSIBLE_RULES, Manifest, Preset, text};
+use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Manifest, Preset, text};
 use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::plan_of_blobs;
 
-use super::method::{MethodChoice, circumstances};
+use super::method::{MethodChoice, circumstances, recommended};
 use super::task::Loaded;
 use super::{Scenario, ScenarioError, wrong};
 use crate::setup::{Lie, Setup};
@@ -49,50 +49,55 @@ impl Scenario {
             return Err(wrong(&format!("session.{key}"), format!("cannot be set here: {reason}")));
         }
         let task = self.task()?;
+        if self.real_costs && task.is_none() {
+            return Err(wrong("real-costs", "needs a dataset: add `data`"));
+        }
+        if self.forecast.is_some() && self.method_choice()? != Some(MethodChoice::Auto) {
+            return Err(wrong("forecast", "applies only to method = \"auto\""));
+        }
         let draft = Draft::new(self, task.as_ref(), setup)?;
-        let (model, is_private) = (draft.preset.model, draft.is_private());
-        let default = method_for(&model, &draft.overrides(None)?, self.from.is_some(), is_private);
-        let nominal = |name| Ok(Manifest { model, ..draft.manifest(Some(name), None)? });
-        let is_free = !self.session.get("method").is_some_and(toml::Value::is_table) && self.from.is_none();
-        let open = Open {
-            method: is_free && self.codec.is_none() && !is_private && model.is_of_texts(),
-            period: is_free && self.period.is_none(),
-            aggregation: self.aggregation.is_none() && !self.session.contains_key("combine"),
-        };
         // A step takes longer with a larger batch. An empty one is refused later.
         let mut base = draft.base.clone();
-        base.training.batch = self.batch.filter(|batch| *batch > 0).unwrap_or(base.training.batch);
-        let timed = Setup { peers: self.with_step_times(setup, &base), ..setup.clone() };
-        let is_crowd =
-            self.method_choice()? == Some(MethodChoice::Auto) && open.method && draft.suits_a_crowd()?;
-        let (name, sizing) = match self.method_choice()? {
-            _ if is_crowd => (Some(MethodName::TernLoCo), None),
-            choice => {
-                choice.map(|choice| choice.resolve(default, open, &timed, nominal)).transpose()?.unzip()
+        let batch = self.batch.filter(|batch| *batch > 0).unwrap_or(base.training.batch);
+        base.training.batch = batch;
+        let mut timed =
+            Setup { peers: self.with_step_times(setup, &base, batch), manifest: base, ..setup.clone() };
+        self.fit_budget(&mut timed);
+        let named = |name| Ok((draft.manifest(name)?, Chosen { name, worth: None }));
+        let (manifest, chosen) = match self.method_choice()? {
+            None => named(None),
+            Some(MethodChoice::Named(name)) => named(Some(name)),
+            Some(MethodChoice::Auto) => draft.automatic(&timed),
+            Some(MethodChoice::Recommended) => {
+                let model = draft.preset.model;
+                let default =
+                    method_for(&model, &draft.overrides(None)?, self.from.is_some(), draft.is_private());
+                let nominal = |name| Ok(Manifest { model, ..draft.manifest(Some(name))? });
+                named(Some(recommended(default, &timed, nominal)?))
             }
-        };
-        let crowd = is_crowd.then(|| self.crowd(timed, base, open));
-        let (manifest, worth) = draft.manifest_for(name, sizing.flatten(), crowd)?;
-        (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest), manifest);
+        }?;
+        (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest, batch), manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
             task.assign(&mut setup.peers, self.split, self.seed)?;
         }
-        Ok(Chosen { name, worth })
+        Ok(chosen)
     }
 
-    /// The peers as the planner's search sees them. Their steps are timed for the `base` manifest.
-    fn crowd(&self, mut timed: Setup, base: Manifest, open: Open) -> Crowd {
-        timed.manifest = base;
-        self.fit_budget(&mut timed);
-        Crowd {
-            around: circumstances(&timed, timed.manifest.training.budget_tokens),
-            counts_optimizer: false,
-            plan: plan_of_blobs,
-            batch: self.batch.is_none() && self.timed_by_tokens().all(|by_tokens| by_tokens),
-            period: open.period,
-            aggregation: open.aggregation,
+    /// What a creator would say about the peers of a setup, whose steps are timed for its manifest.
+    fn expected_peers(&self, timed: &Setup) -> ExpectedPeers {
+        if self.forecast == Some(false) {
+            return ExpectedPeers::default();
         }
+        let Manifest { training, model, .. } = &timed.manifest;
+        let around = circumstances(timed, training.budget_tokens);
+        let (mut peers, tokens) =
+            (ExpectedPeers::from_links(&around), f64::from(training.batch) * f64::from(model.context()));
+        match self.timed_by_tokens().all(|by_tokens| by_tokens) {
+            true => peers.tokens_per_second = Some(around.steps_per_second * tokens),
+            false => peers.steps_per_second = Some(around.steps_per_second),
+        }
+        peers
     }
 
     /// The method's name, which may also be written as `session.method`.
@@ -174,7 +179,10 @@ impl<'a> Draft<'a> {
         let preset = self.preset.clone();
         let mut preset = if is_tuned { tuning::apply(requested, preset) } else { requested.apply(preset) }?;
         let Some(task) = self.task else { return Ok(preset) };
-        if is_tuned && requested.period.is_none() {
+        if is_tuned
+            && requested.period.is_none()
+            && self.scenario.method_choice() != Ok(Some(MethodChoice::Auto))
+        {
             let epoch = task.data.samples() * u64::from(preset.model.context());
             let tokens = if self.scenario.tokens > 0 { self.scenario.tokens } else { epoch };
             tuning::set_period(&mut preset, tokens, self.contributors);
@@ -186,29 +194,51 @@ impl<'a> Draft<'a> {
         self.scenario.session.get("rules")?.as_integer()?.try_into().ok()
     }
 
-    /// Whether the session may have the defaults that need extensions.
-    fn has_newest_rules(&self) -> bool {
-        self.requested_rules().is_none_or(|rules| rules >= EXTENSIBLE_RULES)
-    }
-
-    /// Whether the scenario's own settings allow those for a crowd, as the flags of `driftless new` would.
-    fn suits_a_crowd(&self) -> Result<bool, ScenarioError> {
-        Ok(crowd::suits(&self.preset.model, &self.overrides(None)?, self.requested_rules())
-            && !self.scenario.session.contains_key("combine"))
-    }
-
     /// The valid manifest for a method, or for the model's default method.
-    fn manifest(&self, name: Option<MethodName>, sizing: Option<Sizing>) -> Result<Manifest, ScenarioError> {
-        self.manifest_for(name, sizing, None).map(|(manifest, _)| manifest)
+    fn manifest(&self, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
+        self.finished(self.with_preset(name)?, name)
     }
 
-    /// The same with the settings for a crowd, and what that is worth.
-    fn manifest_for(
-        &self,
-        name: Option<MethodName>,
-        sizing: Option<Sizing>,
-        crowd: Option<Crowd>,
-    ) -> Result<(Manifest, Option<Worth>), ScenarioError> {
+    /// The session that `driftless new` would create for the peers of a setup, whose steps are timed for its manifest.
+    fn automatic(&self, timed: &Setup) -> Result<(Manifest, Chosen), ScenarioError> {
+        let (scenario, session) = (self.scenario, &self.scenario.session);
+        let start = if scenario.from.is_some() {
+            Start::Pretrained
+        } else {
+            Start::Scratch(self.preset.clone().into())
+        };
+        let mut requested = Requested::new(start, self.overrides(None)?, scenario.expected_peers(timed));
+        let is_free = !session.get("method").is_some_and(toml::Value::is_table);
+        requested.open =
+            Open { method: is_free, period: is_free, aggregation: !session.contains_key("combine") };
+        (requested.rules, requested.has_pacing) = (self.requested_rules(), session.contains_key("pacing"));
+        requested.has_overheads = scenario.real_costs || scenario.forecast == Some(false);
+        let name = Some(requested.method(&self.preset.model, self.is_private()));
+        // This refuses invalid settings, which the planner must not see.
+        let data = self.manifest(name)?.data;
+        let mut draft = Manifest {
+            model: self.preset.model,
+            stop_at: timed.manifest.stop_at,
+            data,
+            ..self.with_preset(name)?
+        };
+        draft.training.budget_tokens = timed.manifest.training.budget_tokens;
+        if let Committee::Elected { founder } = draft.committee
+            && !self.has_liars
+            && !draft.data.is_private()
+            && requested.rules.is_none()
+        {
+            let mut extensions = draft.extensions();
+            (draft.admission, extensions.owner) = (Admission::Invitation { issuer: founder }, Some(founder));
+            draft.set_extensions(extensions);
+        }
+        let settings = settings::decide(draft, &requested);
+        let chosen = Chosen { name: Some(settings.method), worth: settings.worth };
+        Ok((self.finished(Manifest { model: self.base.model, ..settings.manifest }, chosen.name)?, chosen))
+    }
+
+    /// The manifest with a method's preset and the scenario's overrides.
+    fn with_preset(&self, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
         if let Some(name) = name.filter(|name| name.is_for_silos() && !self.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
@@ -225,24 +255,16 @@ impl<'a> Draft<'a> {
         // The budget is the scenario's, whatever the method's preset has.
         manifest.training.budget_tokens = self.base.training.budget_tokens;
         manifest.combine = requested.combine.unwrap_or(manifest.combine);
-        if let Some(sizing) = sizing {
-            manifest = sizing.apply(manifest);
-        }
-        if self.scenario.method_choice()? == Some(MethodChoice::Auto) && self.has_newest_rules() {
-            tuning::scale_with_peers(&mut manifest, &self.overrides(None)?);
-        }
-        let nominal = Manifest { model: self.preset.model, ..manifest.clone() };
-        // An empty batch or period is refused later.
-        let is_plannable = nominal.training.batch > 0 && nominal.method.period() > 0;
-        let choice = crowd.filter(|_| is_plannable).map(|crowd| crowd.choose(&nominal));
-        if let Some(choice) = &choice {
-            manifest = Manifest { model: manifest.model, ..choice.manifest.clone() };
-        }
+        Ok(manifest)
+    }
+
+    /// Applies the `[session]` table, adds what follows from it, and checks the result.
+    fn finished(&self, mut manifest: Manifest, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
         if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &self.scenario.cost_model) {
             stand_in.layers = stand_in.layers.max(manifest.method.fragments());
         }
         let mut manifest = self.with_session(&manifest, name)?;
-        refuse_conflicts(&requested, &manifest)?;
+        refuse_conflicts(&self.overrides(name)?, &manifest)?;
         let is_open = |key: &str| !self.scenario.session.contains_key(key);
 
         if name.is_some() && is_open("max_lag") {
@@ -250,8 +272,9 @@ impl<'a> Draft<'a> {
         }
         if name.is_some() && is_open("clip") {
             manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
-            if choice.is_some() && !self.has_liars && is_open("admission") && is_open("rules") {
-                // Under these rules an open session would be spot-checked, and simulated peers need no invitations.
+            let is_open_session = manifest.admission == Admission::Open && manifest.extensions().full_work;
+            if is_open_session && !self.has_liars && is_open("admission") && is_open("rules") {
+                // Named voters trust the members that they admit, and those need no invitations in a simulation.
                 manifest.clip = None;
             }
         }
@@ -263,7 +286,7 @@ impl<'a> Draft<'a> {
             manifest.rules = manifest.rules.max(manifest.needed_rules());
         }
         manifest.check().map_err(|error| wrong("session", error.to_string()))?;
-        Ok((manifest, choice.map(|choice| choice.worth)))
+        Ok(manifest)
     }
 
     /// The manifest with the fields of the `[session]` table.

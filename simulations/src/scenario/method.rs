@@ -1,6 +1,5 @@
-//! A scenario's method by name, and the choices of `driftless new` and `driftless plan` among the methods.
+//! A scenario's method by name, and the choice of `driftless plan` among the methods.
 
-use driftless_presets::sizing::{self, Open, Sizing};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
@@ -36,44 +35,32 @@ impl TryFrom<String> for MethodChoice {
     }
 }
 
-impl MethodChoice {
-    /// Chooses a method for these peers and links, and with `auto` also the other `open` settings. `manifest` builds the
-    /// session of a method at its nominal size.
-    pub(super) fn resolve(
-        self,
-        default: MethodName,
-        open: Open,
-        setup: &Setup,
-        manifest: impl Fn(MethodName) -> Result<Manifest, ScenarioError>,
-    ) -> Result<(MethodName, Option<Sizing>), ScenarioError> {
-        if let MethodChoice::Named(name) = self {
-            return Ok((name, None));
-        }
-        let usual = manifest(default)?;
-        let around = circumstances(setup, usual.training.budget_tokens);
-        if self == MethodChoice::Auto {
-            let sizing = sizing::choose(default, open, &around, |name| manifest(name).ok());
-            return Ok((sizing.map_or(default, |sizing| sizing.method), sizing));
-        }
-        let reasons = |manifest: &Manifest, plan: &Plan| misfits(manifest, &around, Limits::default(), plan);
-        let others = MethodName::general().filter(|name| *name != default && !name.is_fine_tuning());
-        let fitting = std::iter::once(default).chain(others).filter_map(|name| {
-            let manifest = manifest(name).ok()?;
-            let plan = plan(&manifest, &around);
-            reasons(&manifest, &plan).is_empty().then_some((name, plan))
-        });
-        let fitting: Vec<(MethodName, Plan)> = fitting.collect();
-        let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
-        recommend(&named).map(|advice| (fitting[advice.index].0, None)).ok_or_else(|| {
-            let reasons: Vec<_> =
-                reasons(&usual, &plan(&usual, &around)).iter().map(ToString::to_string).collect();
-            let reasons = reasons.join("; ");
-            wrong("method", format!("no method fits these peers and links ({default}: {reasons}); name one"))
-        })
-    }
+/// The method that `driftless plan` recommends for these peers and links. `manifest` builds the session of a method at its nominal size.
+pub(super) fn recommended(
+    default: MethodName,
+    setup: &Setup,
+    manifest: impl Fn(MethodName) -> Result<Manifest, ScenarioError>,
+) -> Result<MethodName, ScenarioError> {
+    let usual = manifest(default)?;
+    let around = circumstances(setup, usual.training.budget_tokens);
+    let reasons = |manifest: &Manifest, plan: &Plan| misfits(manifest, &around, Limits::default(), plan);
+    let others = MethodName::general().filter(|name| *name != default && !name.is_fine_tuning());
+    let fitting = std::iter::once(default).chain(others).filter_map(|name| {
+        let manifest = manifest(name).ok()?;
+        let plan = plan(&manifest, &around);
+        reasons(&manifest, &plan).is_empty().then_some((name, plan))
+    });
+    let fitting: Vec<(MethodName, Plan)> = fitting.collect();
+    let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
+    recommend(&named).map(|advice| fitting[advice.index].0).ok_or_else(|| {
+        let reasons: Vec<_> =
+            reasons(&usual, &plan(&usual, &around)).iter().map(ToString::to_string).collect();
+        let reasons = reasons.join("; ");
+        wrong("method", format!("no method fits these peers and links ({default}: {reasons}); name one"))
+    })
 }
 
-/// The peers as the planner sees them: each role with its slowest link, and all at the median speed.
+/// The peers as the planner sees them: each role with its slowest link, and all at the mean speed.
 pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
     let role_of = |peer: &PeerSetup| match (peer.seat, peer.options.contribute) {
         _ if peer.options.stand == Some(true) && setup.elected => Role::Voter,
@@ -85,12 +72,15 @@ pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
     let slowest = |role: Role, limit: fn(&PeerSetup) -> Option<u64>| {
         with_role(role).filter_map(limit).min().map_or(Rate::UNLIMITED, Rate::bytes_per_second)
     };
-    let mut steps: Vec<_> =
-        setup.peers.iter().filter(|peer| peer.options.contribute).map(|peer| peer.step).collect();
-    steps.sort_unstable();
+    let speeds: Vec<_> = setup
+        .peers
+        .iter()
+        .filter(|peer| peer.options.contribute)
+        .map(|peer| 1e6 / peer.step.0 as f64)
+        .collect();
     Circumstances {
         peers: Peers {
-            contributors: steps.len() as u32,
+            contributors: speeds.len() as u32,
             voters: Peers::all_voting(with_role(Role::Voter).count() as u32).voters,
             followers: with_role(Role::Follower).count() as u32,
         },
@@ -99,7 +89,7 @@ pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
             down: slowest(role, |peer| peer.access.down),
         }),
         latency: setup.link.latency,
-        steps_per_second: 1e6 / steps[steps.len() / 2].0 as f64,
+        steps_per_second: speeds.iter().sum::<f64>() / speeds.len() as f64,
         threads: 1,
         tokens,
         writes_per_day: WRITES_PER_DAY,

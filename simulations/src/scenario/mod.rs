@@ -69,6 +69,11 @@ pub struct Scenario {
     learning_rate: Option<f32>,
     proximal: Option<f32>,
     aggregation: Option<String>,
+    /// Whether `auto` knows the peers. If not, it chooses what `driftless new` does without any flag about them.
+    forecast: Option<bool>,
+    /// Whether the optimizer, encoding, merging, averaging and control messages cost what they do on real machines.
+    #[serde(default)]
+    real_costs: bool,
     /// What the peers train, if it is too large for a simulation.
     #[serde(default)]
     cost_model: Option<CostForm>,

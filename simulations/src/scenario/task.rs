@@ -66,7 +66,8 @@ impl Scenario {
         if self.label.is_some() && !matches!(source, Source::Table { .. }) {
             return Err(wrong("label", "applies only to tables in `data`"));
         }
-        let (task, shape) = (Task { source, weights, scratch }, shape_of(&preset.model));
+        let (task, shape) =
+            (Task { source, weights, scratch, has_real_costs: self.real_costs }, shape_of(&preset.model));
         let data = task.open(&shape, [0; 32]).map_err(of("data"))?;
         data.check(&shape).map_err(of("data"))?;
         Ok(Some(Loaded { task: Arc::new(task), preset, data }))

@@ -6,6 +6,7 @@ use driftless_protocol::planner::ShortenedPeriod;
 
 use super::peers::NOMINAL_TOKENS;
 use super::{Duration, MAX_LIMIT, Scenario, ScenarioError, wrong};
+use crate::real_costs;
 use crate::setup::{PeerSetup, Setup};
 
 /// The number of intervals between validations, unless the scenario sets their length.
@@ -103,9 +104,17 @@ impl Scenario {
             .flat_map(|group| std::iter::repeat_n(group.tokens_per_second.is_some(), group.count))
     }
 
-    /// The peers with the duration of their steps under this manifest.
-    pub(super) fn with_step_times(&self, setup: &Setup, manifest: &Manifest) -> Vec<PeerSetup> {
-        let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+    /// The peers with the duration of their steps under this manifest. A speed in tokens is that at the `measured` batch size.
+    pub(super) fn with_step_times(
+        &self,
+        setup: &Setup,
+        manifest: &Manifest,
+        measured: u32,
+    ) -> Vec<PeerSetup> {
+        let tokens = match self.real_costs {
+            true => real_costs::step_tokens(manifest, measured),
+            false => f64::from(manifest.training.batch) * f64::from(manifest.model.context()),
+        };
         let timed = |(peer, by_tokens): (&PeerSetup, bool)| {
             let factor = if by_tokens { tokens / NOMINAL_TOKENS as f64 } else { 1.0 };
             PeerSetup { step: Span((peer.step.0 as f64 * factor).ceil() as u64), ..peer.clone() }

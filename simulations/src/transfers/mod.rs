@@ -121,10 +121,11 @@ impl World {
             let offered = transfer.push.map(|_| self.now);
             let route = Route { from, to, path: self.network.path(from, to), turn, offered };
             let carried = Carried { transfer, began: self.now, length };
+            let length = length + self.take_message_bytes(from);
             self.transfers.flows.begin(self.now, route, length, carried);
             self.await_next_end();
         } else {
-            let arrival = self.now + self.network.transfer(from, to, length);
+            let arrival = self.now + self.network.transfer(from, to, length) + self.handshake(&transfer);
             self.arrives(transfer, arrival);
         }
     }
@@ -235,7 +236,7 @@ impl World {
         }
         for (from, to, carried) in self.transfers.flows.take_ended(self.now) {
             self.carried(&carried)?;
-            let arrival = self.now + self.network.delay(from, to);
+            let arrival = self.now + self.network.delay(from, to) + self.handshake(&carried.transfer);
             self.arrives(carried.transfer, arrival);
         }
         self.await_next_end();

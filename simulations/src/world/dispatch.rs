@@ -6,6 +6,7 @@ use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::one_byte::Measurement;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use driftless_protocol::session::event::{Command, Input};
+use driftless_protocol::session::extended::{ExtendedInput, ExtendedMessage};
 use driftless_protocol::session::message::Message;
 
 use super::{NET, Violation, World};
@@ -194,6 +195,15 @@ impl World {
             return Ok(());
         }
         self.peers[to].traffic.messages_received += bytes.len() as u64;
+        if let Ok(message) = ExtendedMessage::from_bytes(bytes) {
+            self.tell(to)?;
+            let (now, input) =
+                (self.peers[to].clock.local(self.now), ExtendedInput::Message(self.peers[from].key, message));
+            if let Some(session) = &mut self.peers[to].session {
+                session.handle_extended(now, input);
+            }
+            return self.drain(to);
+        }
         let message = if reply { Message::from_reply_bytes(bytes) } else { Message::from_bytes(bytes) };
         let undecodable =
             |error| Promise::Driver.broken(format!("sent a message that cannot be decoded: {error}"));

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{CertifiedBlock, Height, Slot};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::agreed::transition::Computed;
@@ -118,7 +119,7 @@ impl World {
     ///
     /// # Errors
     /// The session's configuration is invalid.
-    pub fn new(setup: Setup) -> Result<World, SetupError> {
+    pub fn new(mut setup: Setup) -> Result<World, SetupError> {
         verified::cache_on_this_thread();
         let refused = |error: &dyn std::fmt::Display| SetupError(error.to_string());
         let manifest = setup.sealed_manifest();
@@ -146,6 +147,12 @@ impl World {
         let updates = Updates::new(&setup)?;
         let access = setup.peers.iter().map(|peer| peer.access).collect();
         let signers = setup.signers();
+        if let Some(issuer) = signers.iter().find(|signer| charter.token_issuer() == Some(signer.key())) {
+            let ticket = Ticket::issue(issuer, charter.session, 0);
+            for peer in &mut setup.peers {
+                peer.options.ticket.get_or_insert_with(|| ticket.clone());
+            }
+        }
         let liars = setup.peers.iter().zip(&signers).filter(|(peer, _)| peer.lie.is_some());
         let liars = liars.map(|(_, signer)| signer.key()).collect();
         let seats: Vec<bool> = setup.peers.iter().map(|peer| peer.seat).collect();

@@ -72,6 +72,8 @@ fn a_joiner_on_a_slow_link_is_counted_though_its_first_contribution_is_long() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 60);
         setup.link = Link { latency: Span::millis(50), bandwidth: Some(3_000), ..Link::default() };
+        // Slots wait only for links that the session admits.
+        setup.manifest.slowest_link = 3_000;
         let joiner = |index: u64| PeerSetup { start: at(30_000 + 100 * index), ..PeerSetup::contributor() };
         setup.peers.extend([0, 1, 2].map(joiner));
         let mut world = world(setup);

@@ -45,4 +45,5 @@ mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
 mod sweeps; // tables, figures and shards
 mod textbook; // the paper's loop without a session
+mod timed_rounds;
 mod worth; // the defaults for a crowd, and what it is worth

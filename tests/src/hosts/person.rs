@@ -7,7 +7,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::Namespace;
-use crate::peers::program::{self, Outcome, Running, folder_with_text};
+use crate::peers::program::{self, LONG_RUN, Outcome, Running, folder_with_text};
 
 /// A user with a home folder on a machine.
 pub struct Person {
@@ -62,7 +62,8 @@ impl Person {
 
     /// The same at another pace.
     pub fn creates_at(&self, pace: &str, options: &str) -> (Running, String) {
-        let mut new = self.starts(&format!("new plays --data text.txt --threads 1 {pace} {options}"));
+        let mut new =
+            self.starts(&format!("new plays --data text.txt --threads 1 {LONG_RUN} {pace} {options}"));
         let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
         (new, invitation)
     }

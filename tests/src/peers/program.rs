@@ -23,6 +23,8 @@ pub const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// As many layers, fragments and positions as gpt:tiny at a fifteenth of its cost: for tests that are not about learning.
 pub const SMALL: &str = "gpt:4-2-32-64";
+/// The flag for a session that outlasts its test. By default one ends after a few passes over the tests' short texts.
+pub const LONG_RUN: &str = "--tokens=1536000";
 
 /// The path of the program, built with the same cargo and profile as the caller.
 pub fn path() -> &'static Path {

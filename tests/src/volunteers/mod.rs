@@ -12,7 +12,9 @@ mod terminal;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use driftless_tests::peers::program::{Outcome, Running, SMALL, eventually, folder_with_text, path};
+use driftless_tests::peers::program::{
+    LONG_RUN, Outcome, Running, SMALL, eventually, folder_with_text, path,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -75,7 +77,9 @@ impl User {
 
 /// The command that creates a small session. Its steps sleep, which leaves the cores to other tests.
 fn new(name: &str) -> String {
-    format!("new '{name}' --data text.txt --model {SMALL} --period 2 --batch 2 --least-step 100000")
+    format!(
+        "new '{name}' --data text.txt --model {SMALL} {LONG_RUN} --period 2 --batch 2 --least-step 100000"
+    )
 }
 
 /// Reads until this peer waits for a reason that contains `phrase`.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use driftless_presets::settings::{self, default_tokens};
 use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
 use driftless_tables::preparation::{Prepared, load_tokenizer, sharding};
 
@@ -9,9 +10,8 @@ use super::pretrained::{Pretrained, Weights};
 use super::texts::{self, TextOptions};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
-use crate::creation::expected::forecast;
 use crate::creation::request::{Creator, Request};
-use crate::creation::{step_size, tuning};
+use crate::creation::{forecast, step_size, tuning};
 use crate::error::CommandError;
 use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
@@ -90,18 +90,8 @@ fn draft(
     let Start { preset, columns, tokenizer, parameters, files, prepared } = start;
     let (is_tuned, output) = (prepared.is_some(), creator.output);
     let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
-    let with = |method, period| {
-        let requested = Overrides { method: Some(method), period, ..request.overrides };
-        if is_tuned { tuning::apply(requested, preset.clone()) } else { requested.apply(preset.clone()) }
-    };
-    let (default, period) = (request.method(&preset.model), request.overrides.period);
-    let voters = request.voters.committee(creator.signer.key())?;
-    let sizing = || request.peers.choose(request, default, &voters, |method| with(method, period).ok());
-    let sizing = if request.is_for_crowd() { None } else { sizing() };
-    let mut preset = match sizing {
-        Some(sizing) => with(sizing.method, Some(sizing.period))?,
-        None => with(default, period)?,
-    };
+    let requested = Overrides { method: Some(request.method(&preset.model)), ..request.overrides };
+    let mut preset = if is_tuned { tuning::apply(requested, preset) } else { requested.apply(preset) }?;
     if request.overrides.gamma.is_none()
         && preset.method.sends_gradients()
         && let Some(gamma) = step_size::of_data(&preset, &request.data).map_err(TermsError::from)?
@@ -117,6 +107,10 @@ fn draft(
     }
     let (data, tokens) = list(&config, files.companions.is_some(), request, seed, output)?;
     let is_open_ended = request.overrides.budget_tokens.is_none();
+    let is_new_on_shared_text = !is_tuned && config.preset.model.is_of_texts() && !data.is_private();
+    if is_new_on_shared_text && is_open_ended && request.has_newest_rules() {
+        config.preset.training.budget_tokens = default_tokens(&config.preset.model, Some(tokens));
+    }
     let epochs = request.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
     if let Some(passes) = epochs.or((is_tuned && is_open_ended).then_some(tuning::EPOCHS)) {
         plan_epochs(&mut config, tokens, passes, epochs.is_some() && !request.is_forever, output);
@@ -125,28 +119,17 @@ fn draft(
     if has_default_end {
         config.stop_at = Some(config.preset.training.budget_tokens);
     }
-    if is_tuned && period.is_none() {
-        let tokens = config.preset.training.budget_tokens;
-        tuning::set_period(&mut config, tokens, request.peers.count());
-    }
     let mut draft = config.draft(data, files, seed)?;
-    if let Some(mut sizing) = sizing {
-        // Fine-tuning has shortened the period by now.
-        sizing.period = draft.manifest.method.period();
-        draft.manifest = sizing.apply(draft.manifest);
+    draft.manifest.check().map_err(TermsError::from)?;
+    if is_new_on_shared_text {
+        output.note(&forecast::length(&draft.manifest, tokens));
     }
-    if is_tuned && request.has_newest_rules() && request.privacy.is_none() {
-        driftless_presets::tuning::scale_with_peers(&mut draft.manifest, &request.overrides);
+    let settings = settings::decide(draft.manifest, &request.requested());
+    let useful_peers = request.peers.is_given().then(|| settings.useful_peers()).flatten();
+    if let Some(text) = forecast::worth(&settings, useful_peers) {
+        output.note(&format!("plan: {text}"));
     }
-    if request.is_for_crowd() {
-        draft.manifest.check().map_err(TermsError::from)?;
-        let crowd = request.peers.crowd(request, &draft.manifest);
-        let choice = crowd.choose(&draft.manifest);
-        if request.peers.is_given() {
-            output.note(&format!("plan: {}", forecast(&choice, crowd.useful_peers(&draft.manifest))));
-        }
-        draft.manifest = choice.manifest;
-    }
+    (draft.manifest, draft.around) = (settings.manifest, Some(settings.around));
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }

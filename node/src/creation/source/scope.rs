@@ -21,6 +21,7 @@ pub(crate) enum Scope {
     Schema,
     Workbook,
     Sites,
+    Members,
     Epochs,
     Forever,
     Method,
@@ -83,6 +84,10 @@ impl Scope {
                 matches!(source, Script(_))
                     || makes_schema && (request.sites.are_private || file_has("data")),
                 "to a new table with --private, or with --tensors",
+            ),
+            Scope::Members => (
+                Scope::Sites.of(request).0 || is_new && request.has_newest_rules(),
+                "to a new session without --manifest and --rules, or to a new table with --private",
             ),
             Scope::Epochs => (
                 is_new && (is_text || !matches!(source, Untrained(_))),

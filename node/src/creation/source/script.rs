@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use driftless_presets::external;
+use driftless_presets::{external, settings};
 use driftless_protocol::agreed::manifest::{Data, Extensions, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
@@ -73,8 +73,10 @@ impl Script {
         let mut extensions = Extensions::default();
         (extensions.statistics, extensions.outer_gain) = (statistics, self.is_for_crowd(request));
         let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
-        Ok(SessionConfig { parameters: Some(parameters), ..config }
-            .draft_with(data, files, seed, extensions)?)
+        let mut draft = SessionConfig { parameters: Some(parameters), ..config }
+            .draft_with(data, files, seed, extensions)?;
+        draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
+        Ok(draft)
     }
 
     /// Whether the exchange is left open, and every peer can use error feedback.

@@ -13,8 +13,8 @@ use driftless_compute::shards::Index;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, Preset,
-    SignedManifest,
+    Admission, DataFile, EXTENSIBLE_RULES, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent,
+    Preset, SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
@@ -165,6 +165,9 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
             training: manifest.training.clone(),
         };
         manifest.method = Overrides { period: Some(period), ..Overrides::default() }.apply(preset)?.method;
+        let mut extensions = manifest.extensions();
+        extensions.timed_rounds = None;
+        manifest.set_extensions(extensions);
     }
     let training = &mut manifest.training;
     training.budget_tokens = control.changed_end().unwrap_or(training.budget_tokens);
@@ -231,6 +234,12 @@ pub(crate) fn create_under(
     extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
     // A learning rate that is given applies as it is.
     extensions.rate_scaling.take_if(|_| options.overrides.learning_rate.is_some());
+    extensions.tuned_for.take_if(|_| options.overrides.learning_rate.is_some());
+    // The parent has begun already.
+    extensions.min_members = 0;
+    extensions.full_work &= rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
+    let has_steps = options.overrides.period.is_some() || options.pacing.is_some();
+    extensions.timed_rounds.take_if(|_| has_steps || !extensions.full_work);
     manifest.set_extensions(extensions);
     let mut manifest = manifest.with_rules(rules)?;
     let owner = manifest.features().extensions.then(|| creator.key());

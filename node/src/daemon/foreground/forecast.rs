@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{Role, ShortenedPeriod, plan};
 
-use crate::creation::expected::ExpectedPeers;
 use crate::terminal::output::bytes;
 use crate::text::duration;
 
@@ -14,12 +14,13 @@ use crate::text::duration;
 #[derive(Debug)]
 pub(crate) struct Forecast {
     manifest: Manifest,
+    peers: ExpectedPeers,
     work: Work,
 }
 
 impl Forecast {
-    pub(crate) fn new(manifest: &Manifest, peers: u32) -> Forecast {
-        Forecast { manifest: manifest.clone(), work: Work::new(manifest, peers) }
+    pub(crate) fn new(manifest: &Manifest, peers: ExpectedPeers) -> Forecast {
+        Forecast { manifest: manifest.clone(), peers, work: Work::new(manifest, peers.count()) }
     }
 
     /// The notes for this measured speed.
@@ -39,9 +40,8 @@ impl Forecast {
     }
 
     fn upload(&self, steps_per_second: f64) -> String {
-        let (manifest, count) = (&self.manifest, Some(self.work.peers));
-        let expected =
-            ExpectedPeers { count, steps_per_second: Some(steps_per_second), ..ExpectedPeers::default() };
+        let (manifest, mut expected) = (&self.manifest, self.peers);
+        expected.steps_per_second = Some(steps_per_second);
         let around = expected.circumstances(manifest);
         let plan = plan(manifest, &around);
         let role =
@@ -77,8 +77,11 @@ impl Work {
             duration(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
         };
         let what = if ends { "session" } else { "learning rate schedule" };
-        let together =
-            if peers > 1 { format!(", or {} with {peers} such peers", time(peers)) } else { String::new() };
+        let together = if peers > 1 {
+            format!(", or {} with {peers} such peers, who end at a higher loss", time(peers))
+        } else {
+            String::new()
+        };
         format!(
             "note: measured {:.3} seconds per step; the {steps} steps of the {what} take about {} alone{together}",
             1.0 / steps_per_second,
@@ -96,7 +99,7 @@ mod tests {
         assert_eq!(
             Work { steps: 300, ends: true, peers: 4 }.text(0.5),
             "note: measured 2.000 seconds per step; the 300 steps of the session take about 10 min 00 s alone, or \
-             2 min 30 s with 4 such peers"
+             2 min 30 s with 4 such peers, who end at a higher loss"
         );
     }
 }

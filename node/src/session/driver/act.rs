@@ -7,6 +7,7 @@ use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::threads::{Task, Threads};
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
+use driftless_protocol::session::extended::ExtendedOutput;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::task::JoinSet;
@@ -96,14 +97,24 @@ impl Driver {
 
     pub(super) fn send(&mut self, to: &[PeerKey], message: &Message) {
         let bytes = message.to_bytes();
-        let session = self.session_id();
         if matches!(message, Message::GetBlocks { .. } | Message::GetSnapshot { .. }) {
             to.iter().for_each(|peer| self.ask(*peer, bytes.clone()));
             return;
         }
+        self.send_bytes(to, &bytes);
+    }
+
+    pub(super) fn act_extended(&mut self, output: ExtendedOutput) {
+        if let ExtendedOutput::Send(to, message) = output {
+            self.send_bytes(&to, &message.to_bytes());
+        }
+    }
+
+    fn send_bytes(&self, to: &[PeerKey], bytes: &[u8]) {
+        let session = self.session_id();
         // The session may still list peers that have been removed.
         for peer in to.iter().filter(|peer| self.parts.members.hears(peer)) {
-            if let Err(error) = self.parts.control.send(session, *peer, bytes.clone()) {
+            if let Err(error) = self.parts.control.send(session, *peer, bytes.to_vec()) {
                 tracing::debug!(to = %peer.short(), %error, "cannot send a message");
             }
         }

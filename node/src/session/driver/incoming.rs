@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::session::event::Input;
+use driftless_protocol::session::extended::{ExtendedInput, ExtendedMessage};
 use driftless_protocol::session::message::Message;
 
 use super::{Driver, NetEvent};
@@ -16,7 +17,12 @@ impl Driver {
                 Some(message) => self.message(from, &message, Some(id)),
                 None => self.parts.control.report(id, Verdict::Ignore),
             },
-            NetEvent::Message { from, bytes, gossip: None } => self.message(from, &bytes, None),
+            NetEvent::Message { from, bytes, gossip: None } => match ExtendedMessage::from_bytes(&bytes) {
+                Ok(message) if self.parts.members.hears(&from) => {
+                    self.session.handle_extended(self.now(), ExtendedInput::Message(from, message))
+                }
+                _ => self.message(from, &bytes, None),
+            },
             NetEvent::Request { from, bytes, reply } => self.serve(from, &bytes, reply),
             NetEvent::Connected { peer, seen } => {
                 self.addresses.connected(peer, seen);

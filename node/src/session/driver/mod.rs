@@ -256,6 +256,9 @@ impl Driver {
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;
             }
+            while let Some(output) = self.session.poll_extended() {
+                self.act_extended(output);
+            }
             self.report_noise().await;
             self.report_wait().await;
             self.report_status();

@@ -1,8 +1,10 @@
 //! Answers other peers' requests from the store, without involving the protocol.
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::limits;
-use driftless_protocol::session::message::{BlockReply, Message};
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::session::message::{BlockReply, Message, SnapshotOffer};
 
 use super::Driver;
 use super::neighbours::introduce;
@@ -44,12 +46,29 @@ impl Driver {
         }
         let hello = (self.parts.hello)();
         let head = self.session.chain_end();
+        let control = self.session.state().control.clone();
         tokio::task::spawn_blocking(move || {
-            if let Some(answer) = answer(&reader, &manifest, &hello, head, &question) {
+            let latest = (question == Message::GetSnapshot { since: Height::MAX })
+                .then(|| latest_page(&reader, &control));
+            if let Some(answer) =
+                latest.flatten().or_else(|| answer(&reader, &manifest, &hello, head, &question))
+            {
                 reply.send(answer.to_bytes());
             }
         });
     }
+}
+
+/// The head's control page without any other, for a peer that only estimates the session's cost. That of the newest snapshot may be
+/// hours old, and lack the owner's changes.
+fn latest_page(reader: &StoreReader, control: &ControlPage) -> Option<Message> {
+    let block = reader.read_blocks(control.height, 1, limits::REPLY).ok()?.pop()?;
+    Some(Message::Snapshot(Some(SnapshotOffer {
+        block,
+        control: control.to_bytes(),
+        pages: Vec::new(),
+        seatings: Vec::new(),
+    })))
 }
 
 fn answer(

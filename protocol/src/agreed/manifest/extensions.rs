@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::check::need;
 use super::{Manifest, ManifestError, Origin, Schema};
+use crate::agreed::membership::MAX_MEMBERS;
 use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::time::Span;
 use crate::basics::wire::extensions::{Extensible, Field, Version};
 use crate::method::codec::Codec;
 use crate::method::{Combine, Method};
@@ -48,9 +50,51 @@ pub struct Extensions {
     pub hub_datasets: Option<Vec<String>>,
     /// See [`Features::forwarding`](super::Features::forwarding).
     pub forwarding: bool,
+    /// See [`Features::full_work`](super::Features::full_work).
+    pub full_work: bool,
+    /// See [`Features::timed_rounds`](super::Features::timed_rounds).
+    pub timed_rounds: Option<TimedRounds>,
+    /// The number of equally fast members that the learning rates are for. With more or fewer, members adjust them.
+    pub tuned_for: Option<u16>,
+    /// Training starts once this many members have joined.
+    pub min_members: u16,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
+}
+
+/// The least length of a round. It lasts longer if its exchanges do.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TimedRounds {
+    /// A round takes at least this long, unless the session would then have too few.
+    #[serde(with = "super::text::span")]
+    pub time: Span,
+    /// The members that do most of the work take at least this many steps in a round.
+    pub steps: u32,
+}
+
+impl TimedRounds {
+    /// A short session has shorter rounds than `time`, so that it has about this many if its exchanges allow, ...
+    const WANTED_ROUNDS: u64 = 100;
+    /// ... and fewer than `steps` if it would otherwise not even have this many.
+    const MIN_ROUNDS: u64 = 20;
+    /// That never lowers `steps` below this.
+    const MIN_STEPS: u32 = 5;
+
+    /// Rounds of at least this time and these steps.
+    pub fn new(time: Span, steps: u32) -> TimedRounds {
+        TimedRounds { time, steps }
+    }
+
+    /// The least length of a round, given the time of a `step` and of the whole `session`.
+    pub(crate) fn length(self, step: Span, session: Span) -> Span {
+        let steps = step.times(self.steps.into()).min(Span(session.0 / TimedRounds::MIN_ROUNDS));
+        let steps = steps.max(step.times(self.steps.min(TimedRounds::MIN_STEPS).into()));
+        self.time.min(Span(session.0 / TimedRounds::WANTED_ROUNDS)).max(steps)
+    }
 }
 
 impl Extensible for Extensions {
@@ -68,6 +112,10 @@ impl Extensible for Extensions {
             statistics,
             hub_datasets,
             forwarding,
+            full_work,
+            timed_rounds,
+            tuned_for,
+            min_members,
             #[cfg(test)]
             example,
         } = self;
@@ -84,6 +132,10 @@ impl Extensible for Extensions {
             Field { name: "statistics", since: Version(0, 2, 0), value: statistics },
             Field { name: "hub_datasets", since: Version(0, 2, 0), value: hub_datasets },
             Field { name: "forwarding", since: Version(0, 2, 0), value: forwarding },
+            Field { name: "full_work", since: Version(0, 3, 0), value: full_work },
+            Field { name: "timed_rounds", since: Version(0, 3, 0), value: timed_rounds },
+            Field { name: "tuned_for", since: Version(0, 3, 0), value: tuned_for },
+            Field { name: "min_members", since: Version(0, 3, 0), value: min_members },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -118,7 +170,7 @@ bincode::impl_borrow_decode!(Extended);
 
 impl Origin {
     /// The origin without the manifest's extensions.
-    pub(super) fn plain(&self) -> &Origin {
+    pub fn plain(&self) -> &Origin {
         if let Origin::Extended(extended) = self { &extended.origin } else { self }
     }
 
@@ -181,8 +233,24 @@ impl Manifest {
             class_shares,
             statistics,
             forwarding,
+            full_work,
+            timed_rounds,
+            tuned_for,
+            min_members,
             ..
         } = self.extensions();
+        if let Some(TimedRounds { time, steps }) = timed_rounds {
+            need(full_work, "extensions.timed_rounds", "set", "omitted, unless extensions.full_work is set")?;
+            need(
+                time <= Span::seconds(86_400),
+                "extensions.timed_rounds.time",
+                format!("{time:?}"),
+                "at most 24h",
+            )?;
+            need((1..=1 << 20).contains(&steps), "extensions.timed_rounds.steps", steps, "1 to 1048576")?;
+        }
+        need(tuned_for != Some(0), "extensions.tuned_for", 0, "at least 1")?;
+        need(usize::from(min_members) <= MAX_MEMBERS, "extensions.min_members", min_members, "at most 4096")?;
         let allowed = "omitted, unless the voters encode the mean";
         need(!forwarding || self.combine.encoding().is_some(), "extensions.forwarding", "set", allowed)?;
         let fits =

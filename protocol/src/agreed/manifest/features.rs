@@ -1,7 +1,8 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
-use super::{Admission, EXTENSIBLE_RULES, Manifest, STRICT_RULES, TABLE_RULES};
+use super::{Admission, EXTENSIBLE_RULES, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES, TimedRounds};
 use crate::basics::identity::PeerKey;
+use crate::method::{Combine, Method};
 
 /// One answer for each behaviour that differs between versions of the rules.
 #[doc(hidden)]
@@ -50,9 +51,35 @@ pub struct Features {
     pub revocations: bool,
     /// The first four seats go to invited candidates after two counted slots.
     pub quick_seats: bool,
+    /// A fast member's tokens count towards the schedule beyond twice the median.
+    pub full_work: bool,
+    /// They also count in full in the mean, which weak updates do not shorten. Open sessions keep their bounds instead.
+    pub full_weights: bool,
+    /// A member's leases follow the work that it has delivered, and only they limit how far it trains ahead.
+    pub growing_leases: bool,
+    /// Members contribute at the same times, and not after the same number of steps, until the owner sets a period.
+    pub timed_rounds: Option<TimedRounds>,
+    /// The number of equally fast members that the learning rates are for, if members adjust them to the actual number.
+    pub tuned_for: Option<u16>,
 }
 
 impl Manifest {
+    /// Whether the extension `full_work` is set and applies: the session averages updates from a shared dataset.
+    pub(crate) fn counts_full_work(&self) -> bool {
+        matches!(&self.origin, Origin::Extended(extended) if extended.extensions.full_work)
+            && !self.data.is_private()
+            && self.method.averaged_codec().is_some()
+            && matches!(self.combine, Combine::Mean | Combine::EncodedMean(_))
+    }
+
+    /// The number of members that must join before training starts.
+    #[doc(hidden)]
+    pub fn required_members(&self) -> u16 {
+        let extended =
+            if let Origin::Extended(extended) = &self.origin { extended.extensions.min_members } else { 0 };
+        extended.max(self.data.start_with())
+    }
+
     /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
     #[doc(hidden)]
     pub fn features(&self) -> Features {
@@ -61,7 +88,19 @@ impl Manifest {
         let screened = strict && self.averages_unknown_members();
         let base = self.origin.base().zip(self.model.language());
         let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.extensions().owner);
+        let full_work = self.counts_full_work();
+        let overlaps = matches!(self.method, Method::StreamingDiLoCo(_) | Method::TernLoCo(_))
+            && self.method.overrun_steps() > 0;
+        let timed_rounds = self
+            .extensions()
+            .timed_rounds
+            .filter(|_| full_work && overlaps && self.pacing == Pacing::Uniform);
         Features {
+            full_work,
+            full_weights: full_work && !screened,
+            growing_leases: full_work && self.method.trains_on() || timed_rounds.is_some(),
+            timed_rounds,
+            tuned_for: self.extensions().tuned_for,
             closed,
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),

@@ -51,7 +51,7 @@ use crate::model::layout::Layout;
 use crate::model::{Model, ModelError};
 
 #[doc(hidden)]
-pub use extensions::{Extended, Extensions};
+pub use extensions::{Extended, Extensions, TimedRounds};
 #[doc(hidden)]
 pub use features::Features;
 pub use origin::{Accompanied, Origin, Parent};
@@ -77,7 +77,8 @@ pub struct Manifest {
     pub seed: [u8; 32],
     /// The digest of the genesis state, which the creator fills in.
     pub genesis: Hash,
-    /// The source of the genesis state. Replace it with [`Manifest::set_origin`].
+    /// The source of the genesis state. It also holds the extensions, so match on [`Origin::plain`], and replace it with
+    /// [`Manifest::set_origin`].
     pub origin: Origin,
     /// Standard deviation of the initial weights.
     pub init_scale: f32,
@@ -317,14 +318,42 @@ impl Manifest {
     /// The default lease lifetime in slots. It is long if a lease covers several slots, or if a peer
     /// keeps its work until it is selected again.
     pub fn usual_max_lag(&self) -> u32 {
-        if self.method.trains_on() { 64 } else { self.pacing.max_lag() }
+        if self.method.trains_on() || self.features().timed_rounds.is_some() {
+            64
+        } else {
+            self.pacing.max_lag()
+        }
     }
 
     /// The slots whose exchanges may be under way at a time. With an encoded mean, one is uploaded while one is decided and
-    /// one's result spreads, as long as that delays none by more than a quarter of the period.
+    /// one's result spreads, as long as that delays none by more than a quarter of the period. Small updates mostly wait for
+    /// round trips, so all fragments share those.
     pub(crate) fn overlapping_slots(&self) -> usize {
+        let has_only_statistics_besides =
+            self.method.fragments() == 2 && self.statistics_fragment().is_some();
+        if self.has_small_updates() || self.counts_full_work() && has_only_statistics_besides {
+            return self.method.fragments().into();
+        }
         let most = if self.combine.encoding().is_some() { 3 } else { 1 };
         usize::from(self.method.fragments() / 4).clamp(1, most)
+    }
+
+    /// Whether each of this many `selected` members pushes its update to all others, and announces it at the same time. That halves
+    /// the round trips of an exchange, for the same bytes.
+    pub(crate) fn pushes_to_all(&self, selected: usize) -> bool {
+        const MAX_RECEIVERS: usize = 32;
+        self.has_small_updates() && selected <= MAX_RECEIVERS && !self.averages_unknown_members()
+    }
+
+    /// Whether a session with `full_work` takes the exact mean of updates for which round trips matter as much as bandwidth. At
+    /// the usual minimum bandwidth, those have up to 1 MB.
+    fn has_small_updates(&self) -> bool {
+        const SECONDS: u64 = 8;
+        let values = || self.model.parameters() / u64::from(self.method.fragments().max(1));
+        self.counts_full_work()
+            && self.combine == Combine::Mean
+            && self.method.usual_bytes(values() as usize)
+                <= self.slowest_link.min(Manifest::USUAL_SLOWEST_LINK) * SECONDS
     }
 
     /// Whether the session uses secure aggregation.

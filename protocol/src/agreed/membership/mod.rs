@@ -307,6 +307,13 @@ impl ControlPage {
         self.counted_tokens = self.counted_tokens.saturating_add(tokens);
     }
 
+    /// Fills one member's leases up to the target of `rules`, whatever its group size.
+    pub(crate) fn extend_lease(&mut self, key: &PeerKey, rules: LeaseRules) {
+        if let Some(index) = self.index_of(key) {
+            leases::grant(&mut self.pool, &mut self.members[index], rules, self.closed[0]);
+        }
+    }
+
     /// Records which of the members `selected` for a slot of `stream` were `counted`. Both lists are
     /// ascending.
     pub(crate) fn note_counted(&mut self, stream: usize, selected: &[PeerKey], counted: &[PeerKey]) {
@@ -328,8 +335,8 @@ impl ControlPage {
 
     /// Ends stream-0 slot `ordinal`: removes inactive members, expires and renews leases, and opens the
     /// selection for the next slot.
-    pub(crate) fn turn_slot(&mut self, ordinal: u32, leases: LeaseRules) {
-        let limit = if Mutant::ShowsOutEarly.lives() { 3 } else { MISSED_LIMIT };
+    pub(crate) fn turn_slot(&mut self, ordinal: u32, leases: LeaseRules, missed_limit: u16) {
+        let limit = if Mutant::ShowsOutEarly.lives() { 3 } else { missed_limit };
         let silent = |member: &&Member| member.missed.iter().any(|missed| *missed >= limit);
         let gone = self.members.iter().filter(silent);
         let gone: Vec<PeerKey> = gone.map(|member| member.key).collect();

@@ -28,7 +28,7 @@ fn close(control: &mut ControlPage, counted: &[(PeerKey, u32)]) {
     control.closed[0] += 1;
     let keys: Vec<PeerKey> = counted.iter().map(|(key, _)| *key).collect();
     control.note_counted(0, &selected, &keys);
-    control.turn_slot(ordinal, RULES);
+    control.turn_slot(ordinal, RULES, MISSED_LIMIT);
 }
 
 /// Every position is with exactly one member, in the pool, or consumed.
@@ -71,7 +71,7 @@ fn silence_on_one_stream_is_silence() {
         control.note_counted(1, &both, &both[..1]);
         control.note_counted(0, &both, &both);
         control.closed[0] += 1;
-        control.turn_slot(round, RULES);
+        control.turn_slot(round, RULES, MISSED_LIMIT);
     }
     assert!(control.member(&key(1)).is_none() && control.member(&key(0)).is_some());
 }

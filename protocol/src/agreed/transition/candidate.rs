@@ -32,6 +32,8 @@ pub struct CandidateJob {
     /// A blob to return for a spot check.
     sample: Option<Hash>,
     threads: Threads,
+    /// What becomes [`Computed::empty`].
+    empty: Option<Vec<PeerKey>>,
 }
 
 /// Returns a blob's bytes by its root.
@@ -46,6 +48,8 @@ pub struct Computed {
     pub sample: Option<Vec<u8>>,
     /// The result's pieces with their roots, if the job encoded a mean.
     pub(crate) pieces: Vec<(Hash, Vec<u8>)>,
+    /// The members whose updates were all but empty, if the job read those of stream 0 and compared them.
+    pub(crate) empty: Option<Vec<PeerKey>>,
 }
 
 /// Why a candidate state could not be computed.
@@ -112,7 +116,17 @@ impl CandidateJob {
     /// Prepares the job.
     pub fn new(id: u64, charter: Arc<Charter>, state: State, plan: Plan) -> CandidateJob {
         let (audits, threads) = (Arc::default(), Threads::ONE);
-        CandidateJob { id, charter, state, plan, audits, result: Vec::new(), sample: None, threads }
+        CandidateJob {
+            id,
+            charter,
+            state,
+            plan,
+            audits,
+            result: Vec::new(),
+            sample: None,
+            threads,
+            empty: None,
+        }
     }
 
     /// Makes the job fail if a contribution contradicts one of these audits.
@@ -177,7 +191,7 @@ impl CandidateJob {
         self.merge(read)?;
         self.state.control = self.plan.control;
         self.state.forget_estimates();
-        Ok(Computed { state: self.state, sample, pieces })
+        Ok(Computed { state: self.state, sample, pieces, empty: self.empty })
     }
 
     /// Detects a flipped bit in memory before it is used. A sole voter would otherwise certify the

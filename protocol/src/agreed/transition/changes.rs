@@ -43,7 +43,10 @@ pub fn check_change(
         }
         Change::Period(steps) => {
             check_period(&charter.manifest, steps)?;
-            need(steps != charter.period(control), "that is the period already")
+            need(
+                steps != charter.period(control) || charter.timed_rounds(control).is_some(),
+                "that is the period already",
+            )
         }
         Change::Pause => need(!control.is_paused(), "the session is paused already"),
         Change::Resume => need(control.is_paused(), "the session is not paused"),

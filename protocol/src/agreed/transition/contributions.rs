@@ -1,7 +1,7 @@
 //! Validates the contributions that a closing counts, weights them, and records them in the control
 //! page.
 
-use super::{Aggregation, Invalid, Part, masked};
+use super::{Aggregation, Invalid, Part, leasing, masked};
 use crate::agreed::block::{Closing, Counted, Payload, Slot, Work};
 use crate::agreed::charter::Charter;
 use crate::agreed::manifest::{Held, Pacing, Weight};
@@ -10,6 +10,9 @@ use crate::basics::identity::{Domain, Hash, PeerKey, Scope};
 use crate::basics::mutant::Mutant;
 use crate::basics::positions::Piece;
 use crate::method::masking::Mask;
+
+/// With `full_work`, an open session's schedule counts a claim up to this many times the cap on its weight.
+const COUNTED_CAPS: u64 = 4;
 
 /// The context in which a slot's contributions are validated.
 #[derive(Clone, Copy)]
@@ -197,6 +200,7 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
 }
 
 /// Weight = min(claimed tokens, leased tokens, 2 x the slot's median of those two), where the median is per rank.
+/// With full weights there is no cap.
 /// Stream 0 names the leased samples it used; the other streams train on the same ones, at different times.
 fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counted]) -> Vec<Part> {
     let admitted = |counted: &Counted| {
@@ -208,14 +212,15 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
         counted.work.tokens.min(samples.saturating_mul(charter.tokens_per_sample()))
     };
     let per_rank = |counted: &Counted| admitted(counted) / ranks(charter, &counted.work);
-    let cap = match Mutant::WeighsClaims.lives() {
+    let cap = match Mutant::WeighsClaims.lives() || charter.features.full_weights {
         true => u64::MAX,
         false => twice_the_median(counted.iter().map(per_rank).collect()),
     };
     let by_rows = charter.manifest.data.houses().map(|sites| sites.weight);
     let part = |counted: &Counted| {
         let member = &control.members[usize::from(counted.member)];
-        let tokens = admitted(counted).min(cap.saturating_mul(ranks(charter, &counted.work)));
+        let cap = cap.saturating_mul(ranks(charter, &counted.work));
+        let tokens = admitted(counted).min(cap);
         let missed = member.missed.get(usize::from(slot.stream)).copied().unwrap_or(0);
         let weight = match (by_rows, charter.manifest.pacing) {
             _ if charter.is_masked() => masked::weight(charter, &counted.work),
@@ -226,6 +231,8 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
                 tokens.saturating_mul(per_rank(counted)) / u64::from(counted.work.steps)
             }
         };
+        let caps = if charter.features.full_work { COUNTED_CAPS } else { 1 };
+        let tokens = admitted(counted).min(cap.saturating_mul(caps));
         Part { member: member.key, payload: counted.payload.clone(), tokens, weight, missed }
     };
     counted.iter().map(part).collect()
@@ -272,8 +279,7 @@ fn book(
             control.establish(part.member);
         }
     }
-    let leases = charter.leases(control);
-    control.turn_slot(slot.ordinal, leases);
+    leasing::end_round(charter, control, slot.ordinal, parts);
 }
 
 /// The blob of a payload, if it is one.

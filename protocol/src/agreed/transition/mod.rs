@@ -13,6 +13,7 @@ mod declarations;
 mod federated;
 pub(crate) mod findings;
 mod invitations;
+mod leasing;
 #[allow(unreachable_pub)]
 pub(crate) mod masked;
 mod statements;

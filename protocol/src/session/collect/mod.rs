@@ -4,6 +4,7 @@
 pub(super) mod blobs;
 pub(super) mod coordinating;
 pub mod deadlines;
+mod empty_updates;
 mod findings;
 pub mod grace;
 mod listed;
@@ -37,6 +38,7 @@ pub(super) struct Collect {
     pub coordinating: Coordinating,
     pub masked: MaskedRound,
     pub spot_checks: SpotChecks,
+    pub empty_updates: empty_updates::EmptyUpdates,
     findings: Findings,
     /// The contributions counted by the last block that closed a slot.
     counted: Vec<(Slot, Hash)>,
@@ -50,6 +52,7 @@ impl Collect {
             coordinating: Coordinating::default(),
             masked: MaskedRound::default(),
             spot_checks: SpotChecks::new(cx.head_at),
+            empty_updates: Default::default(),
             findings: Findings::default(),
             counted: Vec::new(),
         }

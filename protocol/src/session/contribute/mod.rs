@@ -1,6 +1,7 @@
 //! This peer's own training: `training` decides what comes next, `orders` sends it to the worker, and
 //! `outgoing` delivers the update to the voters.
 
+mod broadcasts;
 mod held_out;
 mod masks;
 pub(super) mod orders;
@@ -14,7 +15,7 @@ pub use super::machines::worker;
 use super::context::Context;
 use super::event::Waiting;
 use super::readiness::Readiness;
-use crate::agreed::block::Block;
+use crate::agreed::block::{Block, Slot};
 use crate::agreed::membership::Member;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
@@ -60,9 +61,14 @@ impl Contribute {
         for (closing, counted) in block.closings().zip(counted) {
             let is_turn = closing.slot.stream == 0 && closing.slot.ordinal % every == every - 1;
             self.orders.save |= *counted && is_turn && cx.writes.checkpoints.is_due(now);
-            self.outgoing.closed(now, closing.slot);
+            self.outgoing.closed(now, closing.slot, *counted);
         }
         self.drop_lost_contributions(cx);
+    }
+
+    /// Advances the clock of timed rounds. Returns the slots that this peer now skips.
+    pub fn keep_time(&mut self, now: Time, cx: &Context) -> Vec<Slot> {
+        self.training.keep_time(now, &cx.state, self.orders.activity())
     }
 
     /// A block may have taken leases back.

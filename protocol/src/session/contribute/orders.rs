@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use super::Contribute;
-use super::training::{Next, SavedTraining, Training};
+use super::training::{Activity, Next, SavedTraining, Training};
 use super::validations::{self, Validations};
 use super::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use crate::agreed::block::{Block, Height, Slot, Work as ClaimedWork};
@@ -44,6 +44,7 @@ enum Order {
         work: ClaimedWork,
     },
     Change,
+    ScaleRates,
     Restore,
     /// With the schedule's state when the command was sent. Blocks may arrive before the result.
     Save(Height, SavedTraining),
@@ -85,6 +86,14 @@ pub(in crate::session) struct Orders {
 impl Orders {
     pub fn is_working(&self) -> bool {
         self.order.is_some()
+    }
+
+    pub(super) fn activity(&self) -> Activity {
+        match &self.order {
+            None => Activity::Idle,
+            Some((Order::Encode { .. } | Order::Change | Order::ScaleRates, _)) => Activity::Exchanging,
+            Some((_, since)) => Activity::Busy(*since),
+        }
     }
 
     pub fn request_save(&mut self) {
@@ -229,6 +238,7 @@ impl Contribute {
                     Work::Measure { opening, .. } => {
                         Order::Measure(Slot { stream: 0, ordinal: opening.ordinal })
                     }
+                    Work::ScaleRates(_) => Order::ScaleRates,
                     _ => Order::Change,
                 };
                 // Applying the other peers' updates does not end a pause, or the wait for a turn.
@@ -275,6 +285,7 @@ impl Contribute {
         match (order, done) {
             (Order::Train, WorkDone::Trained(losses)) => {
                 self.training.trained(losses.len() as u32, now.since(since));
+                self.training.compare_speeds(&cx.state.control);
                 if let Some(span) = self.training.slot_time() {
                     slots.set_own_slot_time(span);
                 }
@@ -338,6 +349,7 @@ impl Contribute {
             _ if matches!(failure, EngineFailure::Lost(_)) => {}
             Order::Validate(_) => cx.warn(format!("cannot compute the validation loss: {failure}")),
             Order::SpotCheck(_) => cx.warn(format!("skipping a spot check: {failure}")),
+            Order::ScaleRates => cx.warn(format!("training on at the unscaled learning rate: {failure}")),
             Order::Train | Order::Encode { .. } | Order::Change | Order::Measure(_) => {
                 stop_training(cx, &mut self.training, &failure);
             }

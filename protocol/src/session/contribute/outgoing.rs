@@ -4,11 +4,13 @@
 //! A push waits until earlier slots have closed. If exchanges take longer than the steps between them,
 //! it would otherwise compete for bandwidth with the earlier slot, which all peers are waiting for.
 //! Pushes that start together, at a block, also finish together. With an encoded mean, links are idle while the
-//! voters compute, so the exchanges of a few fragments may overlap.
+//! voters compute, so the exchanges of a few fragments may overlap. Small updates do not wait, and are announced while they
+//! are pushed to all members.
 
 use std::collections::BTreeMap;
 
 use super::Contribute;
+use super::broadcasts::Broadcasts;
 use crate::agreed::block::{Announcement, Payload, Slot, Work as ClaimedWork};
 use crate::agreed::charter::Charter;
 use crate::agreed::coordination::base;
@@ -112,6 +114,7 @@ struct Announced {
 #[derive(Debug, Default)]
 pub(in crate::session) struct Outgoing {
     own: Vec<Own>,
+    broadcasts: Broadcasts,
     /// Blobs of abandoned unsigned contributions, whose pushes would only waste bandwidth.
     dropped: Vec<Hash>,
     /// The durations of the last two pushes, scaled to the usual length.
@@ -122,7 +125,11 @@ pub(in crate::session) struct Outgoing {
 
 impl Outgoing {
     /// A slot closed: what is not announced yet comes too late.
-    pub fn closed(&mut self, now: Time, slot: Slot) {
+    pub fn closed(&mut self, now: Time, slot: Slot, is_counted: bool) {
+        if let Some(push) = self.broadcasts.end(|push| push.slot == slot) {
+            self.note(push.lasts(now));
+            self.dropped.extend((!is_counted).then_some(push.root));
+        }
         match self.own.iter().find(|own| own.slot() == slot).map(|own| (own, &own.stage)) {
             Some((own, Stage::Announced(_))) => self.waited = now.since(own.since),
             // The push did not finish, so its duration can only be guessed.
@@ -175,7 +182,10 @@ impl Outgoing {
         match self.took {
             [Span::ZERO, last] => {
                 let running = self.own.iter().filter(|own| matches!(own.stage, Stage::Pushing));
-                running.map(|own| own.lasts(now)).fold(last, Span::max)
+                running
+                    .map(|own| own.lasts(now))
+                    .chain(self.broadcasts.running().map(|push| push.lasts(now)))
+                    .fold(last, Span::max)
             }
             [one, other] => one.min(other),
         }
@@ -261,6 +271,9 @@ impl Outgoing {
         root: Hash,
         mut mirrors: Vec<PeerKey>,
     ) -> Option<Ready> {
+        if let Some(push) = self.broadcasts.end(|push| push.root == root) {
+            self.note(push.lasts(now));
+        }
         let at = self.own.iter().position(|own| !own.is_announced() && own.root() == Some(root))?;
         let own = self.own.remove(at);
         self.note(own.lasts(now).min(own.longest));
@@ -332,7 +345,21 @@ impl Contribute {
         }
         let contributors = cx.ground().drawn(slot.ordinal).len() as u64;
         let until = now + self.outgoing.push_time(now).times(contributors);
-        self.outgoing.own.push(Own::new(now, &cx.charter, announcement, Stage::Encoded { until }));
+        let own = Own::new(now, &cx.charter, announcement, Stage::Encoded { until });
+        if cx.charter.manifest.pushes_to_all(contributors as usize)
+            && (cx.is_voter() || !cx.other_voters().is_empty())
+        {
+            let members = cx.ground().drawn(slot.ordinal);
+            let to = cx
+                .connected
+                .iter()
+                .copied()
+                .filter(|key| members.contains(key) || cx.voters().contains(key))
+                .collect();
+            self.outgoing.broadcasts.start(now, cx, (slot, root), to, own.longest);
+            return Some(sign(cx, own.announcement, Vec::new()));
+        }
+        self.outgoing.own.push(own);
         None
     }
 

@@ -6,6 +6,7 @@
 use crate::agreed::block::Block;
 use crate::basics::time::Time;
 use crate::session::context::Context;
+use crate::session::machines::speeds::Speeds;
 
 /// A measurement takes at least this many tokens, and this many batches.
 const TOKENS: u64 = 4096;
@@ -37,10 +38,19 @@ impl Validations {
     /// Handles a block that this peer has applied in time.
     pub fn applied(&mut self, now: Time, cx: &Context, block: &Block) {
         let steps = STEPS_PER_BATCH * samples(cx) / u64::from(cx.charter.manifest.training.batch);
-        let slots = steps.div_ceil(cx.charter.period(&cx.state.control).max(1).into());
-        let mut closed = block.closings().map(|closing| closing.slot).filter(|slot| slot.stream == 0);
-        self.is_due |= self.free_at.is_some_and(|at| now >= at)
-            && closed.any(|slot| u64::from(slot.ordinal).is_multiple_of(slots));
+        // All peers must arrive at the same rounds, so the steps of a timed round follow from the certified speeds.
+        let (charter, control) = (&cx.charter, &cx.state.control);
+        let speeds = Speeds::new(charter, control, None);
+        let timed = speeds.round(charter, control).and_then(|round| round.0.checked_div(speeds.step.0));
+        let slots =
+            steps.div_ceil(timed.map_or(charter.period(control).into(), u64::next_power_of_two).max(1));
+        for closing in block.closings().filter(|closing| closing.slot.stream == 0) {
+            let ordinal = u64::from(closing.slot.ordinal);
+            // The first measurement is of a model that has hardly been trained, so the second follows sooner.
+            let is_second = ordinal == slots.div_ceil(4);
+            self.is_due |=
+                self.free_at.is_some_and(|at| is_second || now >= at && ordinal.is_multiple_of(slots));
+        }
     }
 
     pub(super) fn take_due(&mut self) -> bool {

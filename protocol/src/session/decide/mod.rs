@@ -17,6 +17,7 @@ pub use super::machines::consensus;
 use super::context::Context;
 use crate::agreed::block::Vote;
 use crate::basics::holdings::Tell;
+use crate::basics::time::Time;
 use candidates::Candidates;
 use consensus::Consensus;
 use elections::Elections;
@@ -33,6 +34,8 @@ pub(super) struct Decide {
     pub pending: Pending,
     pub elections: Elections,
     resets: Resets,
+    /// When a peer last connected.
+    pub connected_at: Time,
 }
 
 impl Decide {
@@ -40,6 +43,7 @@ impl Decide {
         Decide {
             voting: Voting::new(&cx.charter, &cx.signer),
             observer: None,
+            connected_at: cx.head_at,
             candidates: Candidates::default(),
             pending: Pending::default(),
             elections: Elections::default(),

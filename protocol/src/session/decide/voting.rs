@@ -15,6 +15,10 @@ use crate::session::readiness::Readiness;
 
 /// Joins, leaves and bans alone trigger a block only this long after the previous one.
 const STATEMENTS_WAIT: Span = Span::seconds(1);
+/// While a peer may be joining a lone member, blocks are at least this far apart, ...
+const JOINING_INTERVAL: Span = Span::millis(500);
+/// ... for at most this long after it has connected.
+const JOINING_TIME: Span = Span::seconds(60);
 /// The most that measured work adds to the wait for a proposal.
 const MAX_EXTRA: Span = Span::seconds(60);
 
@@ -84,9 +88,19 @@ impl Decide {
         }
     }
 
+    /// No exchange slows a lone member down, so with a short period it could make updates faster than its link carries them to a joiner.
+    fn earliest_block(&self, cx: &Context) -> Option<Time> {
+        let is_alone = cx.charter.features.full_work && cx.state.control.members.len() == 1;
+        let has_joiner = !cx.connected.is_empty() && cx.head_at < self.connected_at + JOINING_TIME;
+        (is_alone && has_joiner).then(|| cx.head_at + JOINING_INTERVAL)
+    }
+
     fn wants_height(&self, now: Time, cx: &Context, collect: &Collect) -> bool {
         if let Some(due) = self.reset_due(cx) {
             return now >= due;
+        }
+        if self.earliest_block(cx).is_some_and(|at| now < at) {
+            return false;
         }
         let sums = cx.charter.is_masked() && !collect.slot_items(now, cx).is_empty();
         if sums || cx.state.control.gathered().is_some() {
@@ -111,6 +125,7 @@ impl Decide {
         }
         if !entered {
             times.extend(self.reset_due(cx));
+            times.extend(self.earliest_block(cx));
             times.push(cx.head_at + cx.charter.manifest.heartbeat);
             if self.pending.has_statements() {
                 times.push(cx.head_at + STATEMENTS_WAIT);

@@ -3,6 +3,7 @@
 use crate::agreed::membership::Noise;
 use crate::basics::time::Time;
 use crate::session::Session;
+use crate::session::extended::{ExtendedMessage, ExtendedOutput};
 use crate::session::message::Message;
 
 impl Session {
@@ -35,6 +36,19 @@ impl Session {
             collect.slots.began_anew(cx.me);
             let slot = cx.state.control.next_slot();
             cx.send(cx.other_voters(), Message::DropOut { slot });
+        }
+    }
+
+    /// Tells the voters not to wait for this member in the timed rounds that it cannot be ready for.
+    pub(in crate::session) fn announce_skips(&mut self, now: Time) {
+        let Session { cx, contribute, collect, .. } = self;
+        let skipped = contribute.keep_time(now, cx);
+        for slot in &skipped {
+            collect.slots.skipped(cx.ground(), cx.me, *slot);
+            cx.extend(ExtendedOutput::Send(cx.other_voters(), ExtendedMessage::Skip(*slot)));
+        }
+        if !skipped.is_empty() {
+            self.vote(now);
         }
     }
 

@@ -115,6 +115,7 @@ impl Session {
     pub(super) fn adopt(&mut self, now: Time, head: Hash, state: State) {
         self.cx.state = state;
         self.cx.head = head;
+        self.follow.window.advanced(now, self.cx.head_at);
         self.cx.head_at = now;
         self.decide.leave_height(&self.cx);
         self.follow.give_up();
@@ -200,6 +201,7 @@ impl Session {
     fn needed_blobs(&self) -> BTreeSet<Hash> {
         let Session { cx, contribute, collect, .. } = self;
         let mut roots = collect.roots_under_way(cx);
+        roots.extend(self.follow.blobs_ahead(cx));
         if cx.is_federated() {
             roots.extend(contribute.outgoing.blobs().map(|(_, root)| root));
         }

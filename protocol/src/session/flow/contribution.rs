@@ -228,6 +228,9 @@ impl Session {
             let work = collect.spot_checks.begin(cx, &check, update);
             contribute.orders.check = Some((check, work));
         }
+        if let Some(members) = computed.empty {
+            collect.empty_updates.observe(cx, members);
+        }
         computed.state
     }
 

@@ -4,6 +4,7 @@
 mod attendance;
 mod commit;
 mod contribution;
+mod extended;
 mod peers;
 mod recovery;
 mod trainer;

@@ -15,9 +15,10 @@ impl Session {
         self.follow.ciphers.circle_received(&mut self.cx, statement);
     }
 
-    pub(in crate::session) fn peer_connected(&mut self, peer: PeerKey) {
+    pub(in crate::session) fn peer_connected(&mut self, now: Time, peer: PeerKey) {
         let room = self.cx.connected.len() < MAX_IN_REACH;
         if peer != self.cx.me && room && self.cx.connected.insert(peer) {
+            self.decide.connected_at = now;
             self.introduce(peer);
         }
     }
@@ -69,6 +70,8 @@ impl Session {
         let Session { cx, collect, decide, follow, restart, participation, .. } = self;
         if restart.may_ask(&follow.catch_up) {
             follow.ask_for_blocks(now, cx);
+            follow.catch_up.measure_lag(now, cx.height());
+            follow.fetch_ahead(cx, &mut collect.blobs);
             follow.fetch_pages(now, cx, &mut collect.blobs);
             participation.ask_to_join(now, cx, restart.readiness(), &mut decide.pending, &follow.catch_up);
             participation.ask_to_go(now, cx, restart.readiness(), &mut decide.pending);

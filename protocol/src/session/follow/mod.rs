@@ -1,6 +1,7 @@
 //! Follows the chain: `blocks` and `offers` get it from other peers, `applying` computes its states,
 //! `snapshots` stores them, `spreading` gossips new blocks, and `swarm` spreads their blobs.
 
+mod ahead;
 pub(super) mod applying;
 mod blocks;
 mod ciphers;
@@ -28,6 +29,7 @@ pub(super) struct Follow {
     pub catch_up: CatchUp,
     /// The certified block to apply next.
     applying: Option<Applying>,
+    pub window: ahead::Window,
     pub snapshots: Snapshots,
     pub spreading: Spreading,
     pub swarm: Swarm,
@@ -43,6 +45,7 @@ impl Follow {
         Follow {
             catch_up: CatchUp::default(),
             applying: None,
+            window: ahead::Window::default(),
             snapshots: Snapshots::default(),
             spreading: Spreading::default(),
             swarm: Swarm::default(),

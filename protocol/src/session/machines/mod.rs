@@ -6,5 +6,6 @@ pub mod batch;
 pub mod cadence;
 pub mod catch_up;
 pub mod consensus;
+pub(in crate::session) mod speeds;
 pub mod worker;
 pub mod writes;

@@ -62,7 +62,7 @@ impl Participation {
         pending: &mut Pending,
         catch_up: &CatchUp,
     ) {
-        if !self.wants_to_join(cx, readiness) || now < self.next_join || catch_up.is_behind(cx.height()) {
+        if !self.wants_to_join(cx, readiness) || now < self.next_join || !catch_up.may_join(cx.height()) {
             return;
         }
         let voters = cx.other_voters();

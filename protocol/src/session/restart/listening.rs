@@ -43,6 +43,8 @@ pub(in crate::session) struct Listening {
     ask_again: Time,
     /// Where the chains of those who answered ended.
     heard: BTreeMap<PeerKey, Height>,
+    /// The longest of those chains at the time of each first answer.
+    first_heard: Option<Height>,
     /// Once the chain reaches this height, no earlier statement concerns a future one.
     safe_at: Option<Height>,
     /// The log of the height that was running, to be continued if it still is.
@@ -51,7 +53,15 @@ pub(in crate::session) struct Listening {
 
 impl Listening {
     pub fn new(now: Time, wal: Vec<WalRecord>) -> Listening {
-        Listening { since: now, progress: now, ask_again: now, heard: BTreeMap::new(), safe_at: None, wal }
+        Listening {
+            since: now,
+            progress: now,
+            ask_again: now,
+            heard: BTreeMap::new(),
+            first_heard: None,
+            safe_at: None,
+            wal,
+        }
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
@@ -61,7 +71,8 @@ impl Listening {
     /// Notes where the chain of a peer that answered ends.
     fn hear(&mut self, from: PeerKey, head: Height) {
         if self.heard.len() < MAX_IN_REACH || self.heard.contains_key(&from) {
-            self.heard.insert(from, head);
+            let is_first = self.heard.insert(from, head).is_none();
+            self.first_heard = self.first_heard.max(is_first.then_some(head));
         }
     }
 
@@ -125,7 +136,10 @@ impl Restart {
         let unheard = others.into_iter().filter(|key| !knows(key) && !control.convicted.contains(key));
         let mut unheard: Vec<PeerKey> = unheard.collect();
         let all = unheard.is_empty() || now >= listening.since + COURTESY;
-        if listening.is_over(now, head, needs) && all && !more {
+        // In a fast session, every later answer is ahead again. A peer without a seat needs only the blocks up to the first ones.
+        let has_passed = listening.first_heard.is_some_and(|first| head >= first.saturating_add(BEYOND));
+        let follows = !cx.is_voter() && has_passed && catch_up.keeps_pace(head);
+        if (listening.is_over(now, head, needs) && !more || follows) && all {
             return true;
         }
         if now >= listening.ask_again {

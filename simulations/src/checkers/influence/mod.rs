@@ -7,11 +7,13 @@
 //!   member's leases at most once.
 //! - A contribution's weight is its claim, capped by its leases and by twice the slot's median. Exactly
 //!   that much is added to the session's tokens. Sites that are weighted by their rows have that weight
-//!   instead, up to the manifest's cap.
+//!   instead, up to the manifest's cap. With `full_work`, up to eight medians are added to the tokens, and the
+//!   median caps nothing unless the session is open and clipped.
 //! - If not all members are selected, those with fewer than 8 counted slots get at most a quarter of the
 //!   positions, or those that the others leave.
 //! - A block admits at most 16 members, and a session 4096. Each member leases at most one slot's
-//!   largest work beyond the open slots, or beyond the periods that it may train ahead.
+//!   largest work beyond the open slots, or beyond the periods that it may train ahead. A growing lease
+//!   may instead reach twelve times the work that the block counts.
 //!
 //! The shuffle that selects members is repeated by the fold checker. This one checks only how many are
 //! selected, and of which kind.
@@ -101,7 +103,7 @@ impl Influence {
             let counted = after.counted_tokens as i128 - i128::from(before.counted_tokens);
             return Err(format!("{counted} tokens are counted, the block has {tokens}"));
         }
-        self.members(block, after)
+        self.members(before, block, after)
     }
 
     /// Tokens of the updates that a coordinator merges: those of a round are the mean of its members'.
@@ -211,6 +213,12 @@ impl Influence {
             (Some(median), 1) => 2 * median,
             (Some(upper), _) => upper + sorted[middle - 1],
         };
+        let features = self.charter.features;
+        let cap = if features.full_work && !self.charter.manifest.averages_unknown_members() {
+            u64::MAX
+        } else {
+            cap
+        };
         let decoupled = matches!(self.charter.manifest.pacing, Pacing::Decoupled { .. });
         let by_site = self.charter.manifest.data.houses().map(|sites| sites.weight);
         let weighed = claims.into_iter().zip(&closing.counted).map(|((key, claimed, steps), counted)| {
@@ -224,7 +232,7 @@ impl Influence {
                 false if decoupled => tokens * claimed / steps,
                 false => tokens,
             };
-            (key, tokens, weight)
+            (key, if features.full_work { claimed.min(cap.saturating_mul(4)) } else { tokens }, weight)
         });
         Ok(weighed.collect())
     }
@@ -240,7 +248,8 @@ impl Influence {
         let (manifest, work) = (&self.charter.manifest, &counted.work);
         let context = u64::from(manifest.model.context());
         let slots = u64::from(manifest.max_lag) + 2;
-        if u64::from(work.steps) > slots * u64::from(self.largest_steps(before)) {
+        let grown = if self.charter.features.growing_leases { 1 << 16 } else { 0 };
+        if u64::from(work.steps) > slots * u64::from(self.largest_steps(before).max(grown)) {
             return Err("more steps than its leases allow");
         }
         if work.tokens > u64::from(work.steps) * u64::from(manifest.training.batch) * context {
@@ -270,7 +279,18 @@ impl Influence {
         }
     }
 
-    fn members(&self, block: &Block, after: &ControlPage) -> Result<(), String> {
+    /// The samples that a member may lease after a block because of its work.
+    fn grown_lease(&self, before: &ControlPage, block: &Block, key: &PeerKey) -> u64 {
+        let Some(index) = before.index_of(key).filter(|_| self.charter.features.growing_leases) else {
+            return 0;
+        };
+        let counted = block.closings().flat_map(|closing| &closing.counted);
+        let used = counted.filter(|one| usize::from(one.member) == index).map(|one| one.work.samples.len());
+        let four_steps = 4 * u64::from(self.charter.manifest.training.batch);
+        before.members[index].leased().max(12 * used.sum::<u64>()).max(four_steps)
+    }
+
+    fn members(&self, before: &ControlPage, block: &Block, after: &ControlPage) -> Result<(), String> {
         let joins = block.items.iter().filter(|item| matches!(item, Item::Join(_))).count();
         if joins > ADMITTED || after.members.len() > MEMBERS {
             return Err(format!(
@@ -290,7 +310,7 @@ impl Influence {
         };
         for member in &after.members {
             let leased: u64 = member.leases.iter().map(|lease| u64::from(lease.samples)).sum();
-            if leased > target {
+            if leased > target && leased > self.grown_lease(before, block, &member.key) {
                 return Err(format!("{} leases {leased} samples of {target}", member.key.short()));
             }
             if after.convicted.contains(&member.key) {

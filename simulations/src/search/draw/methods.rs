@@ -7,6 +7,7 @@ use driftless_protocol::method::{
     Co2, Combine, Ef21, EncodedMean, Method, OneByte, SparseLoCo, StreamingDiLoCo, TernLoCo,
 };
 
+use driftless_protocol::agreed::manifest::TimedRounds;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::Options;
 
@@ -111,6 +112,17 @@ pub(super) fn forwarding(setup: &mut Setup) {
     extensions.forwarding =
         setup.manifest.combine.encoding().is_some() && Random::new(setup.seed, "forwarding").chance(500);
     setup.manifest.set_extensions(extensions);
+}
+
+/// Members' work may count in full, and most such sessions set their rounds by time.
+pub(super) fn full_work(setup: &mut Setup) {
+    let (mut random, manifest) = (Random::new(setup.seed, "full work"), &mut setup.manifest);
+    let mut extensions = manifest.extensions();
+    extensions.full_work = random.chance(700);
+    let rounds =
+        TimedRounds::new(random.span(Span::millis(100), Span::seconds(2)), 1 + random.below(6) as u32);
+    extensions.timed_rounds = (extensions.full_work && random.chance(800)).then_some(rounds);
+    manifest.set_extensions(extensions);
 }
 
 /// Voters may encode the mean. Such a session gets more peers without a seat, for its swarm.

@@ -60,6 +60,7 @@ impl Draw {
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);
             methods::forwarding(&mut draw.setup);
+            methods::full_work(&mut draw.setup);
             changes::changes(&mut draw);
         }
         draw

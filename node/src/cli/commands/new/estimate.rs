@@ -1,14 +1,12 @@
 //! The estimate that `new` makes before it creates a session.
 
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{
     ByRole, Circumstances, Limits, Line, Nearest, Plan, Role, misfits, nearest, plan,
 };
 
 use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::config::Overrides;
-use crate::creation::expected::{self, LATENCY};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::request::Request;
 use crate::creation::source::Source;
@@ -28,15 +26,12 @@ pub(super) fn check(
     let contributors = request.peers.count();
     let own = Line { up: config.caps.up, down: config.caps.down };
     let around = Circumstances {
-        peers: expected::peers(&manifest.committee, contributors),
         // This peer is a voter. The other peers' bandwidth is unknown.
         lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
-        latency: Span::millis(LATENCY),
-        // Not measured. It affects only times, which are not printed here.
-        steps_per_second: 1.0,
         threads: config.compute.threads as u32,
         tokens: manifest.stop_at.unwrap_or(manifest.training.budget_tokens),
         writes_per_day: config.writes_per_day,
+        ..request.peers.circumstances(manifest)
     };
     let limits = Limits { memory: total_memory(), disk: None };
     let plan = plan(manifest, &around);
@@ -74,11 +69,10 @@ fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
     let needs = &plan.roles.voter;
     let size = |count: f64| bytes(count as u64);
     format!(
-        "plan: with {contributors} peers, each sends {} and receives {} every {} steps ({}), and needs {} \
+        "plan: with {contributors} peers, each sends {} and receives {} in a round ({}), and needs {} \
          of memory and {} of disk; see `driftless plan` for details",
         size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
         size(needs.bytes.blobs_received * plan.blobs.len() as f64),
-        plan.steps,
         manifest.method.encoding(),
         bytes(needs.memory.total()),
         bytes(needs.disk.total()),

@@ -12,11 +12,11 @@ use driftless_tables::TableError;
 
 use super::identity;
 use crate::creation::config::TermsError;
-use crate::creation::disclosure;
 use crate::creation::hub::{Fetched, Files};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
+use crate::creation::{disclosure, forecast};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
@@ -71,7 +71,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let host = Host::start(&typed, &config, proxy, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
-    let Created { session: created, budget, has_default_end } =
+    let Created { session: created, budget, has_default_end, .. } =
         create(options, &request, folder, scratch.path(), output)?;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
@@ -134,7 +134,7 @@ fn create(
     };
     let manifest = created.session.manifest.manifest();
     disclosure::check(request, manifest, output)?;
-    request.peers.report(manifest, output);
+    forecast::report_share(manifest, &request.peers, created.around, output);
     check_stability(options, manifest, output)?;
     Ok(created)
 }
@@ -170,7 +170,7 @@ async fn start(
     foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));
     foreground.warn_if_alone();
     warn_of_voters(manifest, output);
-    foreground.forecast(Forecast::new(manifest, request.peers.count()));
+    foreground.forecast(Forecast::new(manifest, request.peers));
     foreground.run(std::future::pending()).await
 }
 

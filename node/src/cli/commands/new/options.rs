@@ -76,7 +76,8 @@ pub(crate) struct Options {
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
     pub method: Option<MethodName>,
     /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
-    /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site.
+    /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site [default: with a
+    /// shared dataset, rounds are set by time, and each peer takes the steps that it can].
     #[arg(help_heading = "Training", long, value_name = "H")]
     pub period: Option<u32>,
     /// Compression of the exchanged updates. f32 is uncompressed; e3m0, stat2 and int2 to int8 are quantized
@@ -91,7 +92,7 @@ pub(crate) struct Options {
     #[arg(help_heading = "Training", long = "aggregation", alias = "combine", value_name = "RULE")]
     pub combine: Option<Combine>,
     /// Whether a slot waits for all selected peers (uniform), or closes soon after half of them have
-    /// contributed and counts the stragglers later (decoupled) [default: uniform, or the setting of the
+    /// contributed and counts the stragglers later (decoupled) [default: rounds by time or else uniform, or the setting of the
     /// session given with --from].
     #[arg(help_heading = "Training", long, value_enum)]
     pub pacing: Option<PacingName>,
@@ -260,9 +261,9 @@ pub(crate) struct TableFlags {
     /// Weight all sites equally instead of by their number of rows.
     #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,
-    /// Start training only when this many sites have joined. This needs --private or --tensors [default: 2 for a table
+    /// Start training only when this many members or sites have joined, including this one [default: 2 for a private table
     /// without an end, and with a privacy budget; otherwise 1].
-    #[arg(help_heading = "Sites", long = "min-sites", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(help_heading = "Sites", long = "min-sites", visible_alias = "min-members", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub start_with: Option<u16>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::method::MethodName;
@@ -11,7 +12,6 @@ use driftless_tables::Choices;
 
 use super::{Options, PacingName, TableFlags};
 use crate::creation::config::{Overrides, TermsError};
-use crate::creation::expected::ExpectedPeers;
 use crate::creation::request::{Request, Sites, Voters};
 use crate::creation::source::manifest_file::ManifestFile;
 use crate::creation::source::model::Untrained;
@@ -37,30 +37,11 @@ impl Options {
     }
 
     fn request_from(&self, source: Source) -> Result<Request, CommandError> {
-        let Options {
-            peer_up,
-            peer_down,
-            voter_up,
-            voter_down,
-            steps_per_second,
-            tokens_per_second,
-            period,
-            learning_rate,
-            batch,
-            gamma,
-            proximal,
-            combine,
-            ..
-        } = *self;
-        let peers = ExpectedPeers {
-            count: self.peers,
-            peer_up,
-            peer_down,
-            voter_up,
-            voter_down,
-            steps_per_second,
-            tokens_per_second,
-        };
+        let Options { period, learning_rate, batch, gamma, proximal, combine, .. } = *self;
+        let mut peers = ExpectedPeers::default();
+        (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
+        (peers.voter_up, peers.voter_down) = (self.voter_up, self.voter_down);
+        (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
         let (method, codec) = self.method_and_codec()?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
         let request = Request {
@@ -176,7 +157,7 @@ impl Options {
             ("--sheet", sheet.is_some(), Scope::Workbook),
             ("--rename", !rename.is_empty(), Scope::Workbook),
             ("--equal-weights", *equal, Scope::Sites),
-            ("--min-sites", start_with.is_some(), Scope::Sites),
+            ("--min-sites", start_with.is_some(), Scope::Members),
             ("--dataset-size", dataset_size.is_some(), Scope::Script),
             ("--group-size", group_size.is_some(), Scope::Script),
             ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Script),

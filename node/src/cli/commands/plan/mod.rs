@@ -1,10 +1,11 @@
 //! `driftless plan`: estimates the cost of a session for each method and role, without running it.
 
+mod chosen;
 mod shown;
 
 use clap::{Arg, Args};
 use driftless_compute::huggingface::Quantization;
-use driftless_presets::crowd::{Choice, Crowd};
+use driftless_presets::settings::{ExpectedPeers, LATENCY, PEERS, default_tokens};
 use driftless_presets::sizing::{self, Open};
 use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -12,8 +13,8 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{
-    Advice, ByRole, Circumstances, Limits, Line, Misfit, Peers, Plan, Role, ShortenedPeriod, misfits,
-    nearest, plan, recommend,
+    Advice, ByRole, Circumstances, Limits, Line, Peers, Plan, Role, ShortenedPeriod, misfits, nearest, plan,
+    recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
@@ -21,7 +22,6 @@ use serde_json::json;
 use crate::bandwidth::Rate;
 use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
-use crate::creation::expected::{LATENCY, PEERS, forecast};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::hub::{Files, Hub};
 use crate::creation::request::{Request, for_estimates};
@@ -32,6 +32,7 @@ use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::privacy::Terms;
 use crate::terminal::output::Output;
+use chosen::{print_default, settings_of_new};
 use driftless_protocol::basics::quantity::size;
 use shown::{object, text};
 
@@ -86,9 +87,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PERCENT", value_parser = loss)]
     pub loss: Option<f64>,
     /// Training steps per second of one peer when it is not waiting: the tokens per second from `bench`,
-    /// divided by batch size times sequence length.
-    #[arg(long, value_name = "STEPS", default_value_t = 1.0)]
-    pub steps_per_second: f64,
+    /// divided by batch size times sequence length [default: 1 for the presets, and what `new` assumes for its choice].
+    #[arg(long, value_name = "STEPS")]
+    pub steps_per_second: Option<f64>,
     /// The same speed in tokens per second. The batch size is then chosen for it too.
     #[arg(long, value_name = "TOKENS", conflicts_with = "steps_per_second", value_parser = tokens_per_second)]
     pub tokens_per_second: Option<f64>,
@@ -168,9 +169,16 @@ impl Options {
             None => Source::Untrained(Untrained::named(&self.model, Default::default())?),
         };
         let (period, batch, members) = (self.period, self.batch, Some(self.peers));
-        let overrides =
-            Overrides { period, batch, budget_tokens: self.tokens, members, ..Overrides::default() };
-        Ok(Request { overrides, ..Request::new("plan", source) })
+        let budget_tokens = self.tokens.or(match &source {
+            Source::Untrained(model) if model.preset.model.is_of_texts() => {
+                Some(default_tokens(&model.preset.model, None))
+            }
+            _ => None,
+        });
+        let overrides = Overrides { period, batch, budget_tokens, members, ..Overrides::default() };
+        let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?);
+        (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
+        Ok(Request { overrides, peers, ..Request::new("plan", source) })
     }
 }
 
@@ -210,16 +218,23 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     let Manifest { training, model, .. } = &manifests[0].1;
     let tokens_per_step = f64::from(training.batch) * f64::from(model.context());
     let steps_per_second =
-        options.tokens_per_second.map_or(options.steps_per_second, |speed| speed / tokens_per_step);
+        options.tokens_per_second.map(|speed| speed / tokens_per_step).or(options.steps_per_second);
     let options = &Options { steps_per_second, ..options.clone() };
     let around = circumstances(options, training.budget_tokens)?;
     let limits = Limits { memory: options.memory, disk: options.disk };
+    let chosen = options.method.is_empty().then(|| settings_of_new(request, tuned)).flatten();
     let planned: Vec<Planned> = manifests
         .into_iter()
         .map(|(name, manifest)| {
             let only_aggregation = Open { method: false, period: false, aggregation: true };
-            let manifest = sized(name, only_aggregation, &around, |_| Some(manifest.clone()))
-                .map_or(manifest, |(_, sized)| sized);
+            let manifest = match chosen.as_ref().filter(|_| tuned.is_some()) {
+                Some(chosen) => Manifest {
+                    slowest_link: manifest.slowest_link.min(chosen.manifest.slowest_link),
+                    ..chosen.manifest.clone()
+                },
+                None => sized(name, only_aggregation, &around, |_| Some(manifest.clone()))
+                    .map_or(manifest, |(_, sized)| sized),
+            };
             let plan = plan(&manifest, &around);
             let misfits = misfits(&manifest, &around, limits, &plan);
             let misfits = misfits.iter().map(ToString::to_string).collect();
@@ -243,8 +258,7 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
-    let is_open = options.method.is_empty() && tuned.is_none();
-    let default = is_open.then(|| print_default(options, request, &around, limits, output)).flatten();
+    let default = chosen.and_then(|chosen| print_default(&chosen, limits, output));
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
@@ -255,7 +269,12 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         Some(Advice { index, reason }) => {
             let name = fitting[index].name;
             let object = json!({"event": "recommended", "method": name.as_str(), "reason": reason, "default": default});
-            output.result(&object, || format!("Recommended: {name}. {}.", sentence(&reason)));
+            let scope = if default.is_some() && tuned.is_none() {
+                "Best preset, if you pass --method"
+            } else {
+                "Recommended"
+            };
+            output.result(&object, || format!("{scope}: {name}. {}.", sentence(&reason)));
             Ok(())
         }
         None => {
@@ -283,41 +302,6 @@ fn sized(
     let usual = draft(sizing.method)?;
     let (deadline, slowest_link) = (usual.deadline, usual.slowest_link);
     Some((sizing.method, Manifest { deadline, slowest_link, ..sizing.apply(usual) }))
-}
-
-/// Prints what `new` chooses for these peers and links, unless that exceeds their memory or disk. Returns it as JSON.
-fn print_default(
-    options: &Options,
-    request: &Request,
-    around: &Circumstances,
-    limits: Limits,
-    output: Output,
-) -> Option<serde_json::Value> {
-    let given =
-        manifest(options, request, None, MethodName::TernLoCo).ok().filter(|_| request.is_for_crowd())?;
-    let (batch, period) =
-        (options.batch.is_none() && options.tokens_per_second.is_some(), options.period.is_none());
-    let crowd = Crowd { around: *around, counts_optimizer: true, plan, batch, period, aggregation: true };
-    let choice = crowd.choose(&given);
-    let Choice { manifest, around, plan, worth } = &choice;
-    let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
-    if misfits(manifest, around, limits, plan).iter().any(is_of_limits) {
-        return None;
-    }
-    let (share, useful_peers) = (plan.counted_share(&around.peers), crowd.useful_peers(&given));
-    output.text(&format!(
-        "For these peers and links, `driftless new` chooses tern-loco with codec {} and aggregation {}, which counts {:.0}% of \
-         their compute. {}.",
-        manifest.method.encoding(),
-        manifest.combine,
-        100.0 * share,
-        forecast(&choice, useful_peers),
-    ));
-    Some(json!({
-        "batch": manifest.training.batch, "period": manifest.method.period(),
-        "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(), "counted_share": share,
-        "rounds": worth.rounds, "worth": worth.machines, "extrapolated": worth.is_extrapolated, "useful_peers": useful_peers,
-    }))
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
@@ -367,7 +351,7 @@ fn manifest(
 }
 
 fn circumstances(options: &Options, tokens: u64) -> Result<Circumstances, CommandError> {
-    let steps = options.steps_per_second;
+    let steps = options.steps_per_second.unwrap_or(1.0);
     if !(1e-6..=1e6).contains(&steps) {
         return Err(CommandError::Usage("--steps-per-second must be between 0.000001 and 1000000".into()));
     }

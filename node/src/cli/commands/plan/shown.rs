@@ -70,7 +70,7 @@ pub(super) fn text(options: &Options, planned: &[Planned], around: &Circumstance
             options.down,
             options.latency,
             options.loss.map_or(String::new(), |loss| format!(", {:.1}% loss", 100.0 * loss)),
-            options.steps_per_second,
+            around.steps_per_second,
             training.batch,
             planned[0].manifest.model.context()
         ),

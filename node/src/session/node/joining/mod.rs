@@ -300,7 +300,7 @@ impl Node {
         }
     }
 
-    /// The control page of a peer's newest snapshot. It is not verified, so it serves only for estimates.
+    /// A peer's latest control page. It is not verified, so it serves only for estimates.
     pub(crate) async fn fetch_control_page(&self, session: Hash, peer: PeerKey) -> Option<Vec<u8>> {
         let question = Message::GetSnapshot { since: Height::MAX }.to_bytes();
         let reply = tokio::time::timeout(OTHERS, self.inner.control.request(session, peer, question)).await;

@@ -8,7 +8,9 @@ use crate::basics::mutant::Mutant;
 use crate::method::aggregate::Rules;
 use crate::method::codec::Codec;
 use crate::method::threads::Threads;
-use crate::method::{Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, outer_gain};
+use crate::method::{
+    Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, full_weights, outer_gain,
+};
 
 impl CandidateJob {
     /// Makes the job apply the block's result, if it has one, instead of reading its contributions.
@@ -73,7 +75,7 @@ impl CandidateJob {
 
     /// Moves the arrays by the contributions. Returns the pieces of the result, if the session encodes the mean.
     pub(super) fn average(
-        &self,
+        &mut self,
         codec: Codec,
         aggregation: &Aggregation,
         contributions: &[Contribution],
@@ -90,16 +92,28 @@ impl CandidateJob {
         }
         let (chunks, encoding) =
             (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
-        let has_gain = self.charter.features.outer_gain;
-        if contributions.is_empty() || chunks.is_none() && encoding.is_none() && !has_gain {
+        let (has_gain, has_full_weights) =
+            (self.charter.features.outer_gain, self.charter.features.full_weights);
+        if contributions.is_empty()
+            || chunks.is_none() && encoding.is_none() && !has_gain && !has_full_weights
+        {
             return method.outer_step_on(threads, arrays, contributions, rules).map(|()| Vec::new());
         }
         let (mut mean, length) = match chunks {
             Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = vec![0.0; values];
-                let Aggregate { norms, weights } =
-                    aggregate::aggregate_on(threads, rules, contributions, &mut mean)?;
+                let Aggregate { norms, weights } = match has_full_weights {
+                    true => full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?,
+                    false => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
+                };
+                if aggregation.slot.stream == 0 {
+                    self.empty = Some(
+                        full_weights::empty(contributions, &norms)
+                            .map(|index| aggregation.parts[index].member)
+                            .collect(),
+                    );
+                }
                 (mean, norms.iter().zip(weights).fold(0.0, |sum, (norm, weight)| sum + weight * norm))
             }
         };

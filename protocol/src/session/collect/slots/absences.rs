@@ -116,6 +116,22 @@ impl Slots {
         self.gone = away;
     }
 
+    /// Records that a member skips one slot of a session with timed rounds. That is no timeout, and is not held against it.
+    pub(in crate::session) fn skipped(&mut self, ground: Ground<'_>, member: PeerKey, slot: Slot) {
+        let control = &ground.state.control;
+        let is_early = control.closed.get(usize::from(slot.stream)).is_some_and(|next| slot.ordinal >= *next);
+        match self.open.get_mut(&slot) {
+            _ if !self.is_timed => {}
+            Some(open) if open.drawn.binary_search(&member).is_ok() => {
+                open.excused.insert(member);
+            }
+            None if is_early && control.index_of(&member).is_some() => {
+                self.early_skips.insert((slot.stream, member), slot.ordinal);
+            }
+            _ => {}
+        }
+    }
+
     /// Records that a peer lost its work in progress.
     pub fn began_anew(&mut self, peer: PeerKey) {
         if self.behind.len() < MAX_GONE {

@@ -11,6 +11,7 @@ use crate::agreed::block::{Closing, Counted, Slot};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
 use crate::session::event::patience;
+use crate::session::machines::speeds::Speeds;
 
 /// How long a voter that has all awaited contributions keeps rejecting proposals that omit one it
 /// considers valid. With a one-byte method, other voters may have audited what it did not. Two voters
@@ -32,13 +33,19 @@ pub(super) struct LinkAllowance {
 }
 
 impl LinkAllowance {
-    /// `longest` says how many times as long as usual a contribution may be.
-    pub fn of(ground: Ground<'_>, slot: Slot, drawn: &[PeerKey], longest: u64) -> Option<LinkAllowance> {
+    /// `longest` says how many times as long as usual a contribution may be. With `timed` rounds all members have that time.
+    pub fn of(
+        ground: Ground<'_>,
+        slot: Slot,
+        drawn: &[PeerKey],
+        longest: u64,
+        timed: Option<Span>,
+    ) -> Option<LinkAllowance> {
         let manifest = &ground.charter.manifest;
         if manifest.method.is_lockstep() || ground.charter.is_masked() {
             return None;
         }
-        let steps = |key| steps_time(ground, ground.state.control.member(key)?.speed);
+        let steps = |key| timed.or_else(|| steps_time(ground, ground.state.control.member(key)?.speed));
         let blob = manifest.method.usual_bytes(ground.charter.lengths[usize::from(slot.stream)]);
         let bytes = blob.saturating_mul(longest * (ground.transfers(slot, drawn.len()) + COPIES as u64));
         Some(LinkAllowance {
@@ -163,7 +170,12 @@ impl Slots {
         // for a member.
         let turn = open.first.map_or(Time(u64::MAX), |first| first + self.turn_time(open));
         let start = open.roster_at.unwrap_or(open.opened);
-        let deadline = turn.clamp(start + timeout, start + timeout.times(2));
+        let deadline = match open.first {
+            // In timed rounds, members encode a fragment only when its turn has come.
+            Some(first) if self.is_timed => first + timeout,
+            None if self.is_timed => start + timeout.times(self.deadlines.len() as u64 + 1),
+            _ => turn.clamp(start + timeout, start + timeout.times(2)),
+        };
         let whole = open.whole.map(|since| since + INSISTENCE);
         [whole, self.grace_end(slot, open), self.link_deadline(open)]
             .into_iter()
@@ -246,6 +258,12 @@ impl Slots {
     pub(super) fn is_late(&self, now: Time, slot: Slot, open: &OpenSlot) -> bool {
         now >= self.deadline(slot, open)
     }
+}
+
+/// Every member's time for a slot, if rounds are set by time and a speed has been certified.
+pub(super) fn timed_slot_time(Ground { charter, state, .. }: Ground<'_>) -> Option<Span> {
+    let speeds = charter.features.timed_rounds.map(|_| Speeds::new(charter, &state.control, None))?;
+    speeds.slot_time(speeds.round(charter, &state.control)?)
 }
 
 /// The median member's time for a slot, by its last certified speed.

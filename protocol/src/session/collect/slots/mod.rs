@@ -24,7 +24,7 @@ use crate::agreed::transition::blob_root;
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
-use closing::{LinkAllowance, certified_slot_time};
+use closing::{LinkAllowance, certified_slot_time, timed_slot_time};
 use stragglers::Stragglers;
 
 /// The limit on the number of peers recorded as absent.
@@ -102,6 +102,8 @@ pub struct Slots {
     open: BTreeMap<Slot, OpenSlot>,
     /// Announcements for the slot after the last open one, at most one per stream and key.
     early: BTreeMap<(u16, PeerKey), Signed<Announcement>>,
+    /// The members that skip the slot after a stream's open one, with its ordinal.
+    early_skips: BTreeMap<(u16, PeerKey), u32>,
     /// Peers that disconnected.
     gone: BTreeSet<PeerKey>,
     /// Peers that lost their work in progress and have announced nothing since, whether connected or
@@ -127,6 +129,8 @@ pub struct Slots {
     graces: Vec<Grace>,
     /// Whether the owner has paused the session. The open slots keep their contributions meanwhile.
     is_paused: bool,
+    /// Whether rounds are set by time.
+    is_timed: bool,
 }
 
 impl Slots {
@@ -137,6 +141,7 @@ impl Slots {
         Slots {
             open: BTreeMap::new(),
             early: BTreeMap::new(),
+            early_skips: BTreeMap::new(),
             gone: BTreeSet::new(),
             behind: BTreeSet::new(),
             stragglers: Stragglers::default(),
@@ -148,6 +153,7 @@ impl Slots {
             certified_slot_time: None,
             window: charter.manifest.method.window(),
             is_paused: false,
+            is_timed: false,
             graces: match charter.manifest.pacing {
                 Pacing::Decoupled { quorum_percent } => vec![Grace::new(quorum_percent); streams],
                 Pacing::Uniform | Pacing::Proportional { .. } => Vec::new(),
@@ -172,6 +178,7 @@ impl Slots {
         report_size(to, "contributors that are always late", fullest(|open| open.late.len()), contributors);
         report_size(to, "contributors that are disputed", fullest(|open| open.disputed.len()), contributors);
         report_size(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
+        report_size(to, "early skips", self.early_skips.len(), streams * MAX_MEMBERS);
         report_size(to, "absent peers", self.gone.len(), MAX_GONE);
         report_size(to, "restarted peers", self.behind.len(), MAX_GONE);
         report_size(to, "stragglers", self.stragglers.held(), MAX_GONE);
@@ -194,7 +201,11 @@ impl Slots {
     /// Adopts a new head: closed slots go, new ones open. Returns early announcements that now
     /// have their slot and must be received again.
     pub fn refresh(&mut self, now: Time, ground: Ground<'_>) -> Vec<Signed<Announcement>> {
-        self.certified_slot_time = certified_slot_time(ground);
+        let timed = timed_slot_time(ground);
+        self.is_timed = ground.charter.timed_rounds(&ground.state.control).is_some();
+        self.certified_slot_time = timed.or_else(|| certified_slot_time(ground));
+        // This peer may not finish a step for many rounds.
+        self.own_slot_time = timed.or(self.own_slot_time);
         self.gone.retain(|key| ground.state.control.has_part(key));
         self.behind.retain(|key| ground.state.control.index_of(key).is_some());
         self.forget_closed(now, ground);
@@ -240,10 +251,13 @@ impl Slots {
                 open.refused.clear();
                 open.longest = ground.longest(slot, &drawn);
                 open.transfers = ground.transfers(slot, drawn.len());
-                open.allowance = LinkAllowance::of(ground, slot, &drawn, open.longest);
+                open.allowance = LinkAllowance::of(ground, slot, &drawn, open.longest, timed);
                 open.drawn = drawn;
                 open.skip(self.stragglers.skipped(&open.drawn));
             }
+        }
+        for ((stream, member), ordinal) in std::mem::take(&mut self.early_skips) {
+            self.skipped(ground, member, Slot { stream, ordinal });
         }
         self.note_first(now, ground);
         self.reindex(ground);

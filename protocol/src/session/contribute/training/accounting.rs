@@ -7,6 +7,7 @@ use crate::agreed::membership::{ControlPage, Lease, MISSED_LIMIT, positions};
 use crate::agreed::state::State;
 use crate::basics::positions::Positions;
 use crate::basics::time::Span;
+use crate::session::machines::speeds::Speeds;
 
 impl Training {
     /// Records steps that the engine took in `span`.
@@ -261,6 +262,7 @@ impl Training {
     pub(super) fn adopt(&mut self, control: &ControlPage) {
         let member = control.member(&self.me);
         self.member = member.is_some();
+        self.missed = member.map_or(0, |member| member.missed[0]);
         self.group_size = control.group_size(&self.me);
         self.leases = member.map(|member| member.leases.clone()).unwrap_or_default();
         self.counted_tokens = control.scheduled_tokens();
@@ -272,6 +274,15 @@ impl Training {
             end: self.charter.stop_at(control),
             rate_factor: control.rate_factor(),
         };
+        self.compare_speeds(control);
+    }
+
+    /// Updates what follows from the members' speeds, after a block or a new measurement of this peer's own.
+    pub(in crate::session) fn compare_speeds(&mut self, control: &ControlPage) {
+        if self.charter.features.growing_leases {
+            self.speeds = Speeds::new(&self.charter, control, Some((self.me, self.speed())));
+            self.round = self.speeds.round(&self.charter, control);
+        }
     }
 
     /// Adopts `state` without history: at the start, after a snapshot, after joining. What was in flight may

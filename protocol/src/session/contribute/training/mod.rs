@@ -1,7 +1,7 @@
 //! A peer's local training schedule, which decides what its engine does next.
 //!
 //! It decides from the local step, the streams' due steps and the certified state, and uses time only to
-//! measure its own speed. Local state is never replicated and never trusted.
+//! measure its own speed and to set the due steps of timed rounds. Local state is never replicated and never trusted.
 
 mod accounting;
 mod assignments;
@@ -12,10 +12,12 @@ mod rounds;
 mod saved;
 #[cfg(test)]
 mod tests;
+mod timed;
 mod trainer;
 
 pub use next::Next;
 pub use saved::SavedTraining;
+pub(super) use timed::Activity;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use crate::basics::positions::Positions;
 use crate::basics::time::Span;
 use crate::session::event::Waiting;
 use crate::session::machines::batch::Batch;
+use crate::session::machines::speeds::Speeds;
 
 /// The limit on pending changes per fragment. A counted contribution is merged before the next is taken,
 /// and uncounted work before and after needs one rebase each. With two open slots, theta moves to the
@@ -103,6 +106,8 @@ pub struct Training {
     /// The next ordinal of stream 0 to close.
     closed: u32,
     member: bool,
+    /// The slots of stream 0 that have closed without this member since it was last counted.
+    missed: u16,
     /// Open ordinals for which this peer is selected.
     drawn: BTreeSet<u32>,
     contributors: u32,
@@ -143,6 +148,11 @@ pub struct Training {
     settings: Settings,
     /// The factor on the learning rates that the engine has.
     rate_factor: f32,
+    /// The speeds of the members that are present, in a session with growing leases.
+    speeds: Speeds,
+    /// The least length of a round, while rounds are set by time.
+    round: Option<Span>,
+    clock: timed::RoundClock,
 }
 
 /// What the session's owner may have changed.
@@ -178,6 +188,7 @@ impl Training {
             leases: Vec::new(),
             closed: 0,
             member: false,
+            missed: 0,
             drawn: BTreeSet::new(),
             contributors: 1,
             counted_tokens: 0,
@@ -199,6 +210,9 @@ impl Training {
             follows: false,
             settings: Settings::default(),
             rate_factor: 1.0,
+            speeds: Speeds::default(),
+            round: None,
+            clock: timed::RoundClock::default(),
         };
         training.align(state);
         training.adrift = false;
@@ -248,6 +262,9 @@ impl Training {
 
     /// How long this peer works on a slot, once it knows.
     pub fn slot_time(&self) -> Option<Span> {
+        if let Some(round) = self.round {
+            return self.speeds.slot_time(round);
+        }
         let steps = u64::from(self.period());
         (self.step_time > 0).then(|| Span(self.step_time).times(steps))
     }
@@ -276,6 +293,9 @@ impl Training {
     pub fn finish(&mut self) {
         // A peer that has not begun a slot has none to complete.
         let begun = self.streams[0].steps > 0 && !self.has_batches();
+        if begun && self.round.is_some() {
+            self.streams.iter_mut().for_each(|stream| stream.due = self.step);
+        }
         self.finish_at = Some(if begun { self.streams[0].due } else { self.step });
     }
 

@@ -17,6 +17,9 @@ use crate::session::machines::worker::{Samples, Work};
 /// One command trains for about this long, so that a certificate is merged soon after it arrives.
 const CHUNK: Span = Span::millis(100);
 
+/// The largest factor by which unexpected members raise the learning rates.
+const MAX_RETUNING: f32 = 2.0;
+
 /// What the engine should do next.
 #[derive(Debug)]
 pub enum Next {
@@ -62,6 +65,7 @@ impl Training {
         let limit = self.overrun_limit(state);
         let waiting = match self.due_stream(state) {
             Some(due) if let Some(slot) = self.open_slot(due, state) => return self.contribute(slot, state),
+            _ if self.clock.holds => return Next::Wait(Waiting::Certificate),
             due if (due.is_none() || self.trains_on()) && self.step < limit => match self.train(limit, state)
             {
                 Some(work) => return Next::Work(work),
@@ -151,6 +155,9 @@ impl Training {
         let method = &self.charter.manifest.method;
         // Steps that are taken while a certificate is late depend on timing.
         let waits = self.charter.features.repeatable && self.contributors == 1;
+        if !waits && (self.round.is_some() || self.charter.features.growing_leases && self.trains_on()) {
+            return u64::MAX;
+        }
         let (period, original) = (self.settings.period.unwrap_or(method.period()), method.period().max(1));
         let overrun = u64::from(method.overrun_steps()) * u64::from(period) / u64::from(original);
         let slack = if waits { 0 } else { u64::from(method.tau()) + overrun };
@@ -212,8 +219,7 @@ impl Training {
 
     /// The next inner steps, up to local step `limit`; `None` if the leases are used up.
     pub(super) fn train(&mut self, limit: u64, state: &State) -> Option<Work> {
-        let scaling = self.contributors.min(self.charter.features.rate_scaling.map_or(1, u32::from));
-        let factor = self.settings.rate_factor * scaling as f32;
+        let factor = self.settings.rate_factor * self.crowd_factor();
         if std::mem::replace(&mut self.rate_factor, factor) != factor {
             return Some(Work::ScaleRates(factor));
         }
@@ -244,6 +250,21 @@ impl Training {
         Some(Work::Train { samples, progress })
     }
 
+    /// The factor by which the learning rates follow the number of members. A slow one counts as a fraction of a member.
+    fn crowd_factor(&self) -> f32 {
+        let features = &self.charter.features;
+        let members = if features.growing_leases {
+            self.speeds.members().min(self.contributors)
+        } else {
+            self.contributors
+        };
+        // The best rate falls with the root of the steps that one member takes in the whole session.
+        let retuning = features
+            .tuned_for
+            .map_or(1.0, |planned| (members as f32 / f32::from(planned)).sqrt().min(MAX_RETUNING));
+        retuning * members.min(features.rate_scaling.map_or(1, u32::from)) as f32
+    }
+
     /// The steps after which this peer alone would complete the session. A script's scheduler may fail beyond them.
     fn steps_to_end(&self) -> u64 {
         let done = self.counted_tokens + self.streams[0].uncounted_tokens();
@@ -272,12 +293,19 @@ impl Training {
     }
 
     /// The fraction of the token budget used: the counted tokens, plus this peer's tokens since then
-    /// times the number of selected contributors.
+    /// and those that the others have probably trained meanwhile.
     fn progress(&self, ahead: u32) -> f32 {
         let per_step = self.tokens_per_step();
         let own = self.streams[0].uncounted_tokens() + u64::from(ahead) * per_step;
         let others = if self.charter.counts_rounds() { 0 } else { u64::from(self.contributors) - 1 };
-        let tokens = self.counted_tokens + own + own / self.batches_per_step() * others;
+        let since = match u64::from(self.speed()) * self.batches_per_step() {
+            speed @ 1.. if others > 0 && self.charter.features.growing_leases => {
+                // The counted tokens include what the others trained in the slots that this peer has missed.
+                (own as f64 * self.speeds.total as f64 / speed as f64 / (f64::from(self.missed) + 1.0)) as u64
+            }
+            _ => own + own / self.batches_per_step() * others,
+        };
+        let tokens = self.counted_tokens.saturating_add(since);
         (tokens as f64 / self.settings.schedule_tokens as f64).min(1.0) as f32
     }
 }

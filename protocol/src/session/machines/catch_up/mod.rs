@@ -67,6 +67,7 @@ pub struct CatchUp {
     blobs_gone: bool,
     /// The committee verified so far, on the way to a snapshot beyond the head.
     pub walked: Option<Sitting>,
+    lag: lag::Lag,
 }
 
 /// What is known of a peer's head.
@@ -390,6 +391,7 @@ impl Ask {
     }
 }
 
+mod lag;
 mod snapshot;
 #[cfg(test)]
 mod tests;

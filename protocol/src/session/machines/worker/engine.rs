@@ -19,11 +19,10 @@ pub trait Engine {
     fn learning_rate(&self, _progress: f32) -> Option<f32> {
         None
     }
-    /// From now on, multiplies the schedule's learning rates by `factor`. The session's owner can ask for that.
+    /// From now on, multiplies the schedule's learning rates by `factor`. That follows the owner's changes and the number of members.
+    /// If it fails, the peer warns and trains on.
     fn scale_learning_rates(&mut self, _factor: f32) -> Result<(), EngineFailure> {
-        Err(EngineFailure::Other(
-            "the session's owner has changed the learning rate, which this engine cannot do".into(),
-        ))
+        Err(EngineFailure::Other("this engine cannot scale its learning rate".into()))
     }
     /// The mean loss of the samples at the current parameters, using forward passes only.
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure>;

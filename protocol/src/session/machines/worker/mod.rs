@@ -48,6 +48,9 @@ pub struct Worker<E> {
     residuals: Vec<Residual>,
     /// By fragment, the contribution that awaits its merge, if the method keeps the steps taken meanwhile.
     in_flight: BTreeMap<usize, InFlight>,
+    /// By fragment, theta as it was sent, if Streaming DiLoCo runs in timed rounds. An exchange may then last a whole round, and
+    /// the usual merge would discard a share of all steps taken meanwhile.
+    sent_thetas: Option<BTreeMap<usize, Vec<f32>>>,
     /// What was sent last, where it may be put back.
     sent: VecDeque<(Slot, Vec<u8>)>,
     /// The state for one-byte methods.
@@ -73,6 +76,11 @@ impl<E: Engine> Worker<E> {
             statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
             residuals: Vec::new(),
             in_flight: BTreeMap::new(),
+            sent_thetas: charter
+                .features
+                .timed_rounds
+                .filter(|_| !charter.manifest.method.trains_on())
+                .map(|_| BTreeMap::new()),
             sent: VecDeque::new(),
             speculation: Speculation::default(),
             gradients: Gradients::of(&charter.manifest),
@@ -117,6 +125,14 @@ impl<E: Engine> Worker<E> {
                 let sent = self.in_flight.remove(&fragment);
                 let anchor = sent.map(|sent| sent.anchor(&mut self.residuals[fragment])).transpose()?;
                 let (ranges, outer) = (&self.ranges[fragment], outer.to_vec());
+                let anchor = anchor.or_else(|| {
+                    let mut theta = self.sent_thetas.as_mut()?.remove(&fragment)?;
+                    theta
+                        .iter_mut()
+                        .zip(&outer)
+                        .for_each(|(theta, outer)| *theta += alpha * (outer - *theta));
+                    Some(theta)
+                });
                 self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer));
                 if let Some(anchor) = anchor {
                     let mut theta = read(&mut self.engine, ranges)?;
@@ -136,6 +152,7 @@ impl<E: Engine> Worker<E> {
             Work::Rebase { fragment, base, now } => {
                 // The slot has closed without this peer's contribution.
                 self.in_flight.remove(&fragment);
+                self.sent_thetas.iter_mut().for_each(|thetas| drop(thetas.remove(&fragment)));
                 let (mut theta, now) = (self.read(fragment)?, now.to_vec());
                 streaming_diloco::rebase(&mut theta, &now, &base.to_vec());
                 self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &now));
@@ -156,6 +173,7 @@ impl<E: Engine> Worker<E> {
                     self.forget_residuals();
                 }
                 self.in_flight.clear();
+                self.sent_thetas.iter_mut().for_each(BTreeMap::clear);
                 self.begin_speculation(&outer);
                 if let Some(steps) = &mut self.steps {
                     outer.iter().enumerate().for_each(|(at, outer)| steps.begin(at, &outer.to_vec()));
@@ -227,6 +245,9 @@ impl<E: Engine> Worker<E> {
         let (ranges, codec) = (&self.ranges[fragment], self.codec()?);
         if self.statistics == Some(fragment) {
             return self.engine.encode(ranges, outer.to_vec(), Codec::F32, noise);
+        }
+        if let Some(thetas) = &mut self.sent_thetas {
+            thetas.insert(fragment, read(&mut self.engine, ranges)?);
         }
         let (Some(beta), Some(residual)) = (self.method.feedback(), self.residuals.get_mut(fragment)) else {
             return self.engine.encode(ranges, outer.to_vec(), codec, noise);

@@ -19,10 +19,12 @@ use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::runs::Outcome;
 use single::Curve;
-use task::{Crowd, Task};
+use task::{Crowd, RealSpeed, Task};
 
 /// The machines that so many peers must be worth.
 const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 20.0)];
+/// The machines that so many peers must be worth at a real speed.
+const REAL_GOALS: [(usize, f64); 3] = [(1, 0.9), (4, 3.0), (16, 6.0)];
 /// How far the planner's estimate may be from a measurement.
 const ESTIMATE: f64 = 0.25;
 
@@ -36,8 +38,8 @@ pub struct Arguments {
     /// The model, which trains on 20 tokens per parameter
     #[arg(long, default_value = "gpt:2-3-48-32")]
     model: String,
-    /// The sizes of the crowd; four of its peers vote
-    #[arg(long, value_delimiter = ',', default_value = "4,16,64", value_parser = clap::value_parser!(u16).range(4..=256))]
+    /// The sizes of the crowd; on the scale model, four of its peers vote
+    #[arg(long, value_delimiter = ',', default_value = "4,16,64", value_parser = clap::value_parser!(u16).range(1..=256))]
     peers: Vec<u16>,
     /// Random seeds; every crowd is run once with each
     #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
@@ -45,6 +47,13 @@ pub struct Arguments {
     /// Let speeds differ by a factor of four, every peer fail once in 50 rounds, and half of the peers join after a quarter of the time
     #[arg(long)]
     rough: bool,
+    /// Measure at this real speed instead of on the scale model: the session of a plain `driftless new`, with one voter, links of 20 and
+    /// 100 Mbit/s, a round trip of 100 ms, and the costs of the optimizer, the exchanges and the messages
+    #[arg(long, value_name = "TOKENS", conflicts_with = "rough", value_parser = clap::value_parser!(u32).range(1..))]
+    tokens_per_second: Option<u32>,
+    /// With --tokens-per-second, make a quarter of the peers this many times as fast as the others, with the same sum of speeds
+    #[arg(long, value_name = "FACTOR", requires = "tokens_per_second", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    spread: Option<u32>,
     /// Set a field of the crowd's scenario, such as period=50; may be repeated
     #[arg(long, value_name = "FIELD=VALUE")]
     set: Vec<String>,
@@ -87,7 +96,13 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
 pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let Arguments { json, threads, seeds, .. } = arguments;
     let choice = Choice { json: *json, seeds: seeds.clone(), rows: Vec::new(), threads: *threads };
-    let task = Task::new(&arguments.model, &arguments.data)?;
+    if arguments.tokens_per_second.is_none() && arguments.peers.iter().any(|peers| *peers < 4) {
+        return Err(CommandError::Usage("--peers must be at least 4 without --tokens-per-second".into()));
+    }
+    let real = arguments
+        .tokens_per_second
+        .map(|speed| RealSpeed { speed: speed.into(), spread: arguments.spread.unwrap_or(1).into() });
+    let task = Task::new(&arguments.model, &arguments.data, real)?;
     let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
@@ -126,7 +141,10 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
                 100.0 * of(|run| run.counted_share),
             ),
         }
-        for (_, goal) in GOALS.iter().filter(|(size, _)| *size == usize::from(peers)) {
+        for (_, goal) in (if real.is_some() { REAL_GOALS } else { GOALS })
+            .iter()
+            .filter(|(size, _)| *size == usize::from(peers))
+        {
             let goal = goal * arguments.goal * present / f64::from(peers);
             bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.1}, not {goal:.1}"));
         }

@@ -2,12 +2,13 @@
 //!
 //! It is measured at the crowd's tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
 //! size, both learning rates and the cooldown are tuned by coordinate descent with the first seed. They are offsets from formulas of
-//! the run's length, so a run that is too long to be tuned can keep those of a shorter one.
+//! the run's length, so a run that is too long to be tuned can keep those of a shorter one. At a real speed a point
+//! stands for the time of its tokens, in which a larger batch trains more of them.
 
 use std::collections::BTreeMap;
 
-use driftless_presets::crowd::set_training;
-use driftless_protocol::agreed::manifest::Optimizer;
+use driftless_presets::crowd::{muon_tokens, set_training};
+use driftless_protocol::agreed::manifest::{Extensions, Optimizer};
 
 use super::super::cells::{Choice, mean, run_all};
 use super::super::results::{Results, Run};
@@ -21,6 +22,8 @@ use crate::table::{Progress, runs};
 const HALVINGS: u32 = 8;
 /// The search starts from the batch size that gives about this many steps.
 const STEPS: f64 = 2000.0;
+/// At a real speed it starts from the best batch size if so few steps would need twice the tokens.
+const REAL_STEPS: f64 = 200.0;
 /// The factor between two learning rates that are tried.
 const RATE_FACTOR: f32 = 1.6;
 
@@ -113,10 +116,17 @@ impl<'a> Curve<'a> {
     ) -> Result<Setup, String> {
         let mut setup = self.task.alone(tokens, seed)?;
         let manifest = &mut setup.manifest;
-        let samples = tokens as f64 / f64::from(manifest.model.context());
-        let batch = ((samples / STEPS).log2().round() + f64::from(batch)).exp2().max(1.0);
+        let context = f64::from(manifest.model.context());
+        // A step that costs time of its own is worth a larger batch, the more so the longer the run.
+        let usual = match self.task.real {
+            Some(_) => (tokens as f64 * muon_tokens(&manifest.model) / REAL_STEPS).sqrt(),
+            None => tokens as f64 / STEPS,
+        };
+        let batch = ((usual / context).log2().round() + f64::from(batch)).exp2().max(1.0);
         manifest.training.batch = batch as u32;
-        set_training(manifest, samples / batch);
+        let tokens = self.task.tokens_in_time(manifest, tokens)?;
+        (manifest.training.budget_tokens, manifest.stop_at) = (tokens, Some(tokens));
+        set_training(manifest, tokens as f64 / context / batch);
         manifest.training.learning_rate *= RATE_FACTOR.powi(adamw);
         if let Optimizer::Muon { learning_rate } = &mut manifest.training.optimizer {
             *learning_rate *= RATE_FACTOR.powi(muon);
@@ -136,11 +146,18 @@ impl<'a> Curve<'a> {
             let setup = self.setup(tokens, offsets, seed)?;
             let (manifest, model) = (&setup.manifest, format!("{:?}", setup.manifest.model));
             // What a lone engine does not read must not invalidate its results.
+            let Extensions { cooldown, beta1, beta2, .. } = manifest.extensions();
+            // Stored results are found by this text, so it must not follow the struct's later fields.
+            let schedule = format!(
+                "Extensions {{ nonce: None, repeatable: false, outer_gain: true, cooldown: {cooldown:?}, beta1: {beta1:?}, \
+                 beta2: {beta2:?}, rate_scaling: None, owner: None, class_shares: None, statistics: 0, hub_datasets: None, \
+                 forwarding: false }}"
+            );
             let settings = (
                 &model,
                 &manifest.data,
                 &manifest.training,
-                manifest.extensions(),
+                format_args!("{schedule}"),
                 manifest.init_scale,
                 seed,
             );
@@ -148,7 +165,7 @@ impl<'a> Curve<'a> {
             if let Some(Finished::Single(outcome)) = self.results.and_then(|results| results.find(session)) {
                 return Ok(outcome.loss);
             }
-            let outcome = runs::one_engine(&setup, tokens, &progress)?;
+            let outcome = runs::one_engine(&setup, manifest.training.budget_tokens, &progress)?;
             let run =
                 Run { row: format!("{offsets:?}"), model, seed, outcome: Finished::Single(outcome), session };
             self.results

@@ -5,6 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::model::Model;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ use super::super::results::{Results, Run};
 use super::Finished;
 use crate::commands::CommandError;
 use crate::random::Random;
+use crate::real_costs::step_tokens;
 use crate::scenario::{Plan, Scenario};
 use crate::setup::Setup;
 use crate::table::Progress;
@@ -22,6 +24,8 @@ use crate::world::Validator;
 const TOKENS_PER_PARAMETER: u64 = 20;
 /// The bits up and down for each token that a peer trains: 20 and 100 Mbit/s at 4,096 tokens a second.
 const BITS_PER_TOKEN: [f64; 2] = [4_900.0, 24_400.0];
+/// The kilobits per second up and down at a real speed.
+const HOME_KILOBITS: [f64; 2] = [20_000.0, 100_000.0];
 /// A peer's tokens per second, per parameter. A round then takes tens of seconds, against which latency is as negligible as it
 /// is for a large model.
 const SPEED: f64 = 4e-5;
@@ -38,6 +42,16 @@ pub(super) struct Task {
     pub tokens: u64,
     /// The tokens per second of one machine.
     speed: f64,
+    pub real: Option<RealSpeed>,
+}
+
+/// The machines of a measurement that is no scale model.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RealSpeed {
+    /// Their mean tokens per second, at the model's usual batch size.
+    pub speed: f64,
+    /// A quarter of them is this many times as fast as the others.
+    pub spread: f64,
 }
 
 /// The result of one run of a crowd.
@@ -57,7 +71,7 @@ pub(super) struct Crowd {
 }
 
 impl Task {
-    pub(super) fn new(name: &str, data: &Path) -> Result<Task, CommandError> {
+    pub(super) fn new(name: &str, data: &Path, real: Option<RealSpeed>) -> Result<Task, CommandError> {
         let model = Model::named(name).map_err(|error| CommandError::Usage(error.to_string()))?;
         if model.vocabulary() != Some(256) {
             return Err(CommandError::Usage(
@@ -68,15 +82,21 @@ impl Task {
         // A tenth is held out, and a rough crowd trains on more than is counted.
         let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
         // A scenario's peers and links have lower limits.
-        let speed = (SPEED * model.parameters() as f64).max(1.0);
-        Ok(Task { model: name.into(), text, tokens, speed })
+        let speed = real.map_or((SPEED * model.parameters() as f64).max(1.0), |real| real.speed);
+        Ok(Task { model: name.into(), text, tokens, speed, real })
     }
 
     fn scenario(&self, tokens: u64, seed: u64, peers: &str, values: &[String]) -> Result<Scenario, String> {
         let (model, data) = (&self.model, toml::Value::from(self.text.path().to_string_lossy().as_ref()));
+        let session = match self.real {
+            Some(_) => {
+                "committee = 'elected'\nforecast = false\nreal-costs = true\n[network]\nlatency = '50ms'\noverhead = true"
+            }
+            None => "[network]\nlatency = '25ms'",
+        };
         let text = format!(
             "name = 'worth'\nmodel = '{model}'\ndata = {data}\nmethod = 'auto'\ntokens = {tokens}\nseed = {seed}\n\
-             limit = '8760h'\n[network]\nlatency = '25ms'\n{peers}"
+             limit = '8760h'\n{session}\n{peers}"
         );
         let set = |text: String, value: &String| {
             let (field, value) = value.split_once('=').ok_or("--set takes FIELD=VALUE")?;
@@ -87,7 +107,10 @@ impl Task {
 
     /// A group of peers with this multiple of the usual speed, and the links that go with the usual one.
     fn group(&self, count: usize, role: &str, factor: f64, more: &str) -> String {
-        let ([up, down], speed) = (BITS_PER_TOKEN.map(|bits| bits * self.speed / 1e3), factor * self.speed);
+        let ([up, down], speed) = (
+            self.real.map_or(BITS_PER_TOKEN.map(|bits| bits * self.speed / 1e3), |_| HOME_KILOBITS),
+            factor * self.speed,
+        );
         format!(
             "[[peers]]\ncount = {count}\nrole = '{role}'\ntokens-per-second = {speed:?}\nup = '{up:.3}kbit'\n\
              down = '{down:.3}kbit'\nkeep-history = false\n{more}"
@@ -100,7 +123,25 @@ impl Task {
         Ok(scenario.plan().map_err(|error| error.to_string())?.setup)
     }
 
+    /// The tokens that one machine trains under this manifest, in the time that `tokens` take at its nominal speed.
+    pub(super) fn tokens_in_time(&self, manifest: &Manifest, tokens: u64) -> Result<u64, String> {
+        let usual = Manifest::preset(&self.model).map_err(|error| error.to_string())?.training.batch;
+        let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+        Ok(self.real.map_or(tokens, |_| (tokens as f64 * batch / step_tokens(manifest, usual)) as u64))
+    }
+
+    /// Peers that all stay from the start to the end.
     fn even(&self, peers: usize) -> String {
+        if let Some(RealSpeed { spread, .. }) = self.real {
+            let fast = peers / 4;
+            let slow = peers as f64 / ((peers - fast) as f64 + spread * fast as f64);
+            let groups = [
+                (1, "voter", slow),
+                (peers - fast - 1, "contributor", slow),
+                (fast, "contributor", spread * slow),
+            ];
+            return groups.map(|(count, role, factor)| self.group(count, role, factor, "")).concat();
+        }
         self.group(VOTERS, "voter", 1.0, "") + &self.group(peers - VOTERS, "contributor", 1.0, "")
     }
 
@@ -144,8 +185,12 @@ impl Task {
         if is_rough {
             (plan, chosen) = plan_of(self.rough(peers, chosen.worth.map_or(200.0, |worth| worth.rounds)))?;
         }
-        let estimate = chosen.worth.map(|worth| worth.machines);
-        let row = format!("{peers} peers{}", if is_rough { ", rough" } else { "" });
+        // A plain `new` estimates other peers than these.
+        let estimate = chosen.worth.filter(|_| self.real.is_none()).map(|worth| worth.machines);
+        let speed = self
+            .real
+            .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));
+        let row = format!("{peers} peers{speed}{}", if is_rough { ", rough" } else { "" });
         let session = Hash::of(format!("{:?}", (&plan.setup.manifest, &row, values)).as_bytes());
         if let Some(Finished::Crowd(crowd)) = results.and_then(|results| results.find(session)) {
             progress.add(self.tokens);
@@ -178,7 +223,7 @@ impl Task {
         Ok(Crowd {
             loss: validation.loss.ok_or("training diverged")?,
             tokens_of_one,
-            present: possible / tokens_of_one,
+            present: self.real.map_or(possible / tokens_of_one, |_| world.peers().len() as f64),
             counted_share: booked as f64 / possible,
             rounds: f64::from(world.certified().control.closed[0]),
             estimate: None,

@@ -63,7 +63,11 @@ impl Rounds {
             control.book(index, &flight.work.samples, 1, 1);
         }
         control.closed[0] += 1;
-        control.turn_slot(ordinal, self.peer.training.charter.lease_rules());
+        control.turn_slot(
+            ordinal,
+            self.peer.training.charter.lease_rules(),
+            self.peer.training.charter.missed_limit(),
+        );
         let arrays = &mut self.peer.state.arrays;
         arrays[2][0] = arrays[0][0].clone();
         arrays[0][0] = Array::new(&vec![ordinal as f32 + 1.0; arrays[0][0].len()]);

@@ -1,0 +1,273 @@
+//! Decides the settings that a session's creator has left open. `new`, `plan`, the Python package and the simulator's
+//! `method = "auto"` all call [`decide`], so that they describe the same session.
+
+mod expected;
+
+use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Extensions, Manifest, Preset, TimedRounds};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::MethodName;
+use driftless_protocol::model::Model;
+use driftless_protocol::planner::{Circumstances, Plan, plan, plan_of_blobs};
+
+pub use expected::{ExpectedPeers, LATENCY, PEERS};
+
+use crate::crowd::{self, Choice, Crowd, Worth};
+use crate::defaults::{clip_for, method_for};
+use crate::presets::Overrides;
+use crate::sizing::{self, Open};
+use crate::{external, tuning};
+
+/// The compute-optimal length of a run, by the Chinchilla rule.
+const TOKENS_PER_PARAMETER: u64 = 20;
+/// The smallest models get this many tokens, which take them seconds.
+const MIN_TOKENS: u64 = 1_536_000;
+/// Up to this many passes, repeated text is nearly as good as new text.
+const MAX_PASSES: u64 = 4;
+/// A round takes at least this long, so that encoding and merging stay a small part of it, ...
+const MIN_ROUND: Span = Span::millis(500);
+/// ... and at least this long for each of its blocks, which every peer has to fetch and store.
+const MIN_BLOCK: Span = Span::millis(150);
+
+/// What a session trains.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum Start {
+    /// A built-in model from random weights, with its preset before any override.
+    Scratch(Box<Preset>),
+    /// A pretrained model, in full or with LoRA.
+    Pretrained,
+    /// The model of a training script.
+    Script,
+}
+
+/// What a session's creator has asked for.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Requested {
+    /// What the session trains.
+    pub start: Start,
+    /// The hyperparameters that were given.
+    pub overrides: Overrides,
+    /// The expected peers.
+    pub peers: ExpectedPeers,
+    /// The version of the rules, unless it is the newest.
+    pub rules: Option<u32>,
+    /// Whether the creator adds noise for differential privacy.
+    pub adds_noise: bool,
+    /// Whether a pacing was given.
+    pub has_pacing: bool,
+    /// The settings that may be chosen, as far as the overrides leave them open.
+    pub open: Open,
+    /// Whether the optimizer takes time and messages take bandwidth, as they do outside the simulator.
+    pub has_overheads: bool,
+}
+
+/// The settings of a session.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The manifest with them.
+    pub manifest: Manifest,
+    /// The name of its method.
+    pub method: MethodName,
+    /// The expected peers, with their speed at its batch size.
+    pub around: Circumstances,
+    /// What they are worth, if the session has the defaults for training from scratch.
+    pub worth: Option<Worth>,
+    /// The search that chose those defaults, and its input.
+    search: Option<(Crowd, Manifest)>,
+}
+
+impl Settings {
+    /// The number of peers that the token budget can use, if the worth is known. This repeats the search several times.
+    #[must_use]
+    pub fn useful_peers(&self) -> Option<u32> {
+        self.search.as_ref().map(|(crowd, draft)| crowd.useful_peers(draft))
+    }
+}
+
+/// The default length of a run that trains a language model from scratch, on a dataset of `epoch` tokens if that is known.
+#[must_use]
+pub fn default_tokens(model: &Model, epoch: Option<u64>) -> u64 {
+    let by_size = (TOKENS_PER_PARAMETER * model.parameters()).max(MIN_TOKENS);
+    epoch.map_or(by_size, |epoch| by_size.min(epoch.saturating_mul(MAX_PASSES)))
+}
+
+/// Completes a valid `draft`. It has the session's dataset, length, committee and admission, and the preset of
+/// [`Requested::method`] with the overrides. The fragments of a model that has weights already stay as they are.
+#[must_use]
+pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
+    let is_private = draft.data.is_private();
+    let is_trained_together = draft.model.is_of_texts() || draft.model.is_external();
+    if is_trained_together && requested.may_extend(is_private) {
+        draft.rules = EXTENSIBLE_RULES;
+        extend(&mut draft, |extensions| extensions.full_work = true);
+        let applies = draft.features().full_work;
+        extend(&mut draft, |extensions| extensions.full_work = applies);
+        tuning::scale_with_peers(&mut draft, &requested.overrides);
+    }
+    let mut settings = match requested.is_for_crowd(is_private) {
+        true => for_crowd(draft, requested),
+        false => from_presets(draft, requested),
+    };
+    let manifest = &mut settings.manifest;
+    manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
+    manifest.max_lag = manifest.usual_max_lag();
+    settings
+}
+
+impl Requested {
+    /// A request with every other choice left to its default.
+    #[must_use]
+    pub fn new(start: Start, overrides: Overrides, peers: ExpectedPeers) -> Requested {
+        let open = Open { method: true, period: true, aggregation: true };
+        Requested {
+            start,
+            overrides,
+            peers,
+            rules: None,
+            adds_noise: false,
+            has_pacing: false,
+            open,
+            has_overheads: true,
+        }
+    }
+
+    /// The method that was given, or else the default for this model and dataset.
+    #[must_use]
+    pub fn method(&self, model: &Model, is_private: bool) -> MethodName {
+        match self.start {
+            _ if self.is_for_crowd(is_private) => MethodName::TernLoCo,
+            Start::Script => self.overrides.method.unwrap_or(external::METHOD),
+            _ => method_for(
+                model,
+                &self.overrides,
+                self.start == Start::Pretrained,
+                is_private || self.adds_noise,
+            ),
+        }
+    }
+
+    /// Whether the session may have the defaults for a shared dataset, which need extensions.
+    fn may_extend(&self, is_private: bool) -> bool {
+        !is_private && !self.adds_noise && self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+    }
+
+    /// Whether the planner chooses the method's settings and the inner optimizer's together.
+    fn is_for_crowd(&self, is_private: bool) -> bool {
+        let Start::Scratch(preset) = &self.start else { return false };
+        self.may_extend(is_private)
+            && self.open.method
+            && self.open.aggregation
+            && crowd::suits(&preset.model, &self.overrides, self.rules)
+    }
+
+    fn has_open_period(&self) -> bool {
+        self.open.period && self.overrides.period.is_none()
+    }
+}
+
+fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
+    let Requested { overrides, peers, has_overheads, .. } = *requested;
+    let crowd = Crowd {
+        around: peers.circumstances(&draft),
+        counts_optimizer: has_overheads,
+        plan: if has_overheads { plan } else { plan_of_blobs },
+        batch: overrides.batch.is_none() && peers.steps_per_second.is_none(),
+        period: requested.has_open_period(),
+        aggregation: overrides.combine.is_none(),
+    };
+    let usual = crowd.choose(&draft);
+    let short = crowd.for_short_rounds(&draft, &usual).filter(|_| has_overheads);
+    // Short rounds last as long as their exchanges. Longer ones keep their planned time, whatever the members' speeds turn out to be.
+    let time = if short.is_some() { Span::ZERO } else { round_time(&usual.plan) };
+    let Choice { mut manifest, around, plan, worth } = short.unwrap_or(usual);
+    extend(&mut manifest, |extensions| extensions.tuned_for = Some(plan.drawn as u16));
+    set_rounds(&mut manifest, requested, time, 1);
+    Settings {
+        manifest,
+        method: MethodName::TernLoCo,
+        around,
+        worth: Some(worth),
+        search: Some((crowd, draft)),
+    }
+}
+
+/// The least time that gives a plan's period. Members add an eighth of their exchanges to it.
+fn round_time(Plan { pace, blobs, .. }: &Plan) -> Span {
+    let exchanges = pace.period.min(pace.exchange * blobs.len() as f64);
+    Span::millis((1e3 * (pace.period - exchanges / 8.0)) as u64)
+}
+
+fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {
+    let (around, is_private) = (requested.peers.circumstances(&manifest), manifest.data.is_private());
+    let mut method = requested.method(&manifest.model, is_private);
+    let is_tuned = requested.start == Start::Pretrained && requested.has_open_period();
+    if is_tuned {
+        let mut preset =
+            Preset { model: manifest.model, method: manifest.method, training: manifest.training.clone() };
+        tuning::set_period(&mut preset, around.tokens, around.peers.contributors);
+        manifest.method = preset.method;
+    }
+    if requested.peers.is_given() && manifest.model.is_of_texts() {
+        (method, manifest) =
+            fit_to_links(method, &manifest, requested, &around).unwrap_or((method, manifest));
+    }
+    let steps = manifest.method.period();
+    set_rounds(&mut manifest, requested, Span::ZERO, steps);
+    if is_tuned && requested.peers.has_speed() {
+        // The first leases must last for the rounds that the links allow.
+        let steps = plan(&manifest, &around).steps.max(steps);
+        manifest.method.set_period(steps);
+    }
+    Settings { manifest, method, around, worth: None, search: None }
+}
+
+/// Chooses among the presets. Returns `None` for a method that does not average updates.
+fn fit_to_links(
+    default: MethodName,
+    draft: &Manifest,
+    requested: &Requested,
+    around: &Circumstances,
+) -> Option<(MethodName, Manifest)> {
+    let given = requested.overrides;
+    // Fine-tuning and the federated methods have periods of their own, and noise rules out error feedback.
+    let free = match &requested.start {
+        Start::Scratch(preset) if !draft.data.is_private() && !requested.adds_noise => Some(&**preset),
+        _ => None,
+    };
+    let open = Open {
+        method: free.is_some() && requested.open.method && given.method.is_none() && given.codec.is_none(),
+        period: free.is_some() && requested.has_open_period(),
+        aggregation: requested.open.aggregation && given.combine.is_none(),
+    };
+    let with = |name: MethodName| {
+        if name == default {
+            return Some(draft.clone());
+        }
+        let overrides =
+            Overrides { method: Some(name), budget_tokens: Some(draft.training.budget_tokens), ..given };
+        let Preset { method, training, .. } = overrides.apply(free?.clone()).ok()?;
+        Some(Manifest { method, training, ..draft.clone() })
+    };
+    let sizing = sizing::choose(default, open, around, with)?;
+    Some((sizing.method, sizing.apply(with(sizing.method)?)))
+}
+
+/// Sets the rounds by time, unless their steps or their pacing were given, or the session cannot have such rounds.
+fn set_rounds(manifest: &mut Manifest, requested: &Requested, time: Span, steps: u32) {
+    let time = time
+        .max(MIN_ROUND)
+        .max(MIN_BLOCK.times(manifest.method.fragments().into()))
+        .min(manifest.deadline.maximum);
+    let is_open = requested.has_open_period() && !requested.has_pacing;
+    extend(manifest, |extensions| extensions.timed_rounds = is_open.then(|| TimedRounds::new(time, steps)));
+    let effective = manifest.features().timed_rounds;
+    extend(manifest, |extensions| extensions.timed_rounds = effective);
+}
+
+fn extend(manifest: &mut Manifest, change: impl FnOnce(&mut Extensions)) {
+    let mut extensions = manifest.extensions();
+    change(&mut extensions);
+    manifest.set_extensions(extensions);
+}

@@ -1,0 +1,66 @@
+//! The inputs, outputs and messages that came after [`Input`](super::event::Input), [`Output`](super::event::Output) and
+//! [`Message`](super::message::Message) were released. Programs match those exhaustively, so only the enums here may gain variants.
+
+use bincode::{Decode, Encode};
+
+use crate::agreed::block::Slot;
+use crate::agreed::limits;
+use crate::basics::identity::PeerKey;
+use crate::basics::wire::{self, WireError};
+
+/// The tag of all extended messages on the wire, which follows the last one of `Message`.
+const TAG: u32 = 40;
+
+/// A control-plane message that is sent directly to a peer. Earlier releases ignore it.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum ExtendedMessage {
+    /// The sender will not be ready for this slot of a session with timed rounds, so the slot need not wait for it.
+    Skip(Slot),
+}
+
+/// An input for [`Session::handle_extended`](super::Session::handle_extended).
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ExtendedInput {
+    /// A message has arrived from this peer.
+    Message(PeerKey, ExtendedMessage),
+}
+
+/// An output or event from [`Session::poll_extended`](super::Session::poll_extended). A driver may ignore those that it does not know.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ExtendedOutput {
+    /// Send a message to these peers.
+    Send(Vec<PeerKey>, ExtendedMessage),
+}
+
+impl ExtendedMessage {
+    /// The canonical bytes.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        wire::encode(&(TAG, self))
+    }
+
+    /// Decodes a message. It fails for the bytes of a `Message`, and for a message of a later release.
+    pub fn from_bytes(bytes: &[u8]) -> Result<ExtendedMessage, WireError> {
+        match wire::decode("message", bytes, limits::MESSAGE)? {
+            (TAG, message) => Ok(message),
+            _ => Err(WireError::OutOfBounds { what: "message", field: "tag" }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::message::Message;
+
+    #[test]
+    fn an_extended_message_has_the_documented_bytes_and_is_no_released_message() {
+        let (skip, bytes) = (ExtendedMessage::Skip(Slot { stream: 1, ordinal: 7 }), [40, 0, 1, 7]);
+        assert_eq!(skip.to_bytes(), bytes);
+        assert_eq!(ExtendedMessage::from_bytes(&bytes).unwrap(), skip);
+        assert!(Message::from_bytes(&bytes).is_err());
+        assert!(ExtendedMessage::from_bytes(&[39, 0, 1, 7]).is_err());
+    }
+}

@@ -1,0 +1,23 @@
+//! The entry points for the inputs and outputs of `extended.rs`.
+
+use crate::basics::time::Time;
+use crate::session::Session;
+use crate::session::extended::{ExtendedInput, ExtendedMessage, ExtendedOutput};
+
+impl Session {
+    /// Takes one extended input; drain all outputs afterwards.
+    pub fn handle_extended(&mut self, now: Time, input: ExtendedInput) {
+        match input {
+            ExtendedInput::Message(from, ExtendedMessage::Skip(slot)) => {
+                self.collect.slots.skipped(self.cx.ground(), from, slot)
+            }
+        }
+        self.make_progress(now);
+    }
+
+    /// The next extended output. Call it once [`poll_output`](Self::poll_output) has returned `None`. A driver that never calls it
+    /// stays correct, but the session may wait for its peer more often.
+    pub fn poll_extended(&mut self) -> Option<ExtendedOutput> {
+        self.cx.extended.pop_front()
+    }
+}

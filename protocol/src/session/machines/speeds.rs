@@ -1,0 +1,91 @@
+//! How fast the members that are present train, and how long a timed round is for them. This is local policy: peers need not agree
+//! on it exactly.
+
+use crate::agreed::charter::Charter;
+use crate::agreed::membership::{ControlPage, Member};
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Span;
+
+/// A member that has missed more slots in a row is gone, or too slow to matter.
+const MAX_MISSED: u16 = 2;
+/// A member that does most of the work alone gains nothing from shorter rounds, and would pay for each.
+const LONE_ROUND: Span = Span::seconds(2);
+/// Speeds are counted per this time.
+const UNIT: Span = Span::seconds(1000);
+
+/// The speeds of the members that are present, which are all zero until one is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(in crate::session) struct Speeds {
+    /// The batches that all of them train per [`UNIT`].
+    pub total: u64,
+    /// The batches of the typical member: half of the work is done by members that are at least as fast.
+    typical: u64,
+    /// The time of the typical member's step.
+    pub step: Span,
+}
+
+impl Speeds {
+    /// Reads the certified speeds. A peer that trains passes its `own` speed, which it knows sooner.
+    pub(in crate::session) fn new(
+        charter: &Charter,
+        control: &ControlPage,
+        own: Option<(PeerKey, u32)>,
+    ) -> Speeds {
+        let speed = |member: &Member| match own {
+            // In the first round nothing is certified, and the own speed is the best guess for all.
+            Some((me, speed)) if member.key == me || control.closed[0] == 0 => speed,
+            _ if member.missed[0] > MAX_MISSED => 0,
+            _ => member.speed,
+        };
+        let members = control
+            .members
+            .iter()
+            .map(|member| (speed(member).into(), control.group_size(&member.key).into()));
+        let mut members: Vec<(u64, u64)> = members.filter(|(steps, _)| *steps > 0).collect();
+        members.sort_unstable();
+        if !charter.features.full_weights && !members.is_empty() {
+            // In an open session, a false speed must not set the others' rounds and learning rates.
+            let cap = 2 * members[(members.len() - 1) / 2].0;
+            members.iter_mut().for_each(|(steps, _)| *steps = cap.min(*steps));
+        }
+        let (total, mut sum) = (members.iter().map(|(steps, ranks)| steps * ranks).sum::<u64>(), 0);
+        let typical = members.iter().find(|(steps, ranks)| {
+            sum += steps * ranks;
+            sum > total / 2
+        });
+        let sharing = (members.len() as f64 / f64::from(charter.manifest.max_contributors)).max(1.0);
+        typical.map_or(Speeds::default(), |(steps, ranks)| Speeds {
+            total: (total as f64 / sharing) as u64,
+            typical: steps * ranks,
+            step: Span(UNIT.0 / steps),
+        })
+    }
+
+    /// The number of typical members that would do the same work; at least 1.
+    pub(in crate::session) fn members(&self) -> u32 {
+        ((self.total + self.typical / 2) / self.typical.max(1)).max(1) as u32
+    }
+
+    /// The least length of the next round, if it is set by time.
+    pub(in crate::session) fn round(&self, charter: &Charter, control: &ControlPage) -> Option<Span> {
+        // The result of a lone member with a seed must not depend on timing.
+        let mut rounds = charter
+            .timed_rounds(control)
+            .filter(|_| !charter.features.repeatable || control.members.len() > 1)?;
+        if self.members() == 1 {
+            rounds.time = rounds.time.max(LONE_ROUND);
+        }
+        let batch = f64::from(charter.manifest.training.batch) * charter.tokens_per_sample() as f64;
+        let time = |tokens: u64| Span((tokens as f64 / batch / self.total as f64 * UNIT.0 as f64) as u64);
+        let (session, left) = match charter.stop_at(control) {
+            Some(end) => (time(end), time(end.saturating_sub(control.counted_tokens))),
+            None => (Span(u64::MAX), Span(u64::MAX)),
+        };
+        Some(rounds.length(self.step, session).min(left).min(Span(charter.manifest.deadline.maximum.0 / 2)))
+    }
+
+    /// The time within which every member contributes to a timed round of this length or skips it, once a speed is known.
+    pub(in crate::session) fn slot_time(&self, round: Span) -> Option<Span> {
+        (self.total > 0).then(|| round + self.step.times(2))
+    }
+}
