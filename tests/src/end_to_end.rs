@@ -72,6 +72,9 @@ mod plan;
 mod privacy;
 mod private_data;
 mod real_and_simulated;
+#[rustfmt::skip]
+#[path = "released/e85b8a00.rs"]
+mod released_e85b8a00;
 mod released_paths;
 mod restricted_networks;
 mod same_settings;
