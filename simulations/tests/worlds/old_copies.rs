@@ -118,7 +118,10 @@ fn a_bar_outlives_a_restart() {
 fn a_non_voter_skips_the_open_slots_and_resumes_by_itself() {
     for seed in 0..12 {
         let restored = 4_000 + 91 * seed;
-        let mut world = with_an_old_copy(seed, 4, restored - 300 * seed - 500, restored);
+        let mut setup = old_copy(seed, 4, restored - 300 * seed - 500, restored);
+        // After missed slots, the others do not wait for it for a while. The run outlasts that backoff.
+        setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| 2 * tokens);
+        let mut world = world(setup);
         assert!(until(&mut world, 240_000, |world| ended(world, 5)), "seed {seed}\n{}", report(&world));
         assert!(world.certified().control.convicted.is_empty(), "seed {seed}");
         let closed: Vec<&Vec<usize>> =
