@@ -57,6 +57,12 @@ fn a_download_that_outlasts_a_retry_is_not_another_timeout() {
     assert_eq!(try_out(&Draw::new(16_479)), Ok(()));
 }
 
+/// It announced its updates before they had arrived anywhere, and proposed them at each of its turns.
+#[test]
+fn a_voter_with_a_slow_uplink_does_not_stall_timed_rounds() {
+    assert_eq!(try_out(&Draw::new(779)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {

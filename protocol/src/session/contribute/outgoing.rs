@@ -115,6 +115,8 @@ struct Announced {
 pub(in crate::session) struct Outgoing {
     own: Vec<Own>,
     broadcasts: Broadcasts,
+    /// Whether a slot has closed without this peer's update while that was pushed, and no push has arrived since.
+    is_slow: bool,
     /// Blobs of abandoned unsigned contributions, whose pushes would only waste bandwidth.
     dropped: Vec<Hash>,
     /// The durations of the last two pushes, scaled to the usual length.
@@ -128,6 +130,7 @@ impl Outgoing {
     pub fn closed(&mut self, now: Time, slot: Slot, is_counted: bool) {
         if let Some(push) = self.broadcasts.end(|push| push.slot == slot) {
             self.note(push.lasts(now));
+            self.is_slow = !is_counted;
             self.dropped.extend((!is_counted).then_some(push.root));
         }
         match self.own.iter().find(|own| own.slot() == slot).map(|own| (own, &own.stage)) {
@@ -277,6 +280,7 @@ impl Outgoing {
         let at = self.own.iter().position(|own| !own.is_announced() && own.root() == Some(root))?;
         let own = self.own.remove(at);
         self.note(own.lasts(now).min(own.longest));
+        self.is_slow &= mirrors.is_empty();
         mirrors.truncate(limits::MIRRORS);
         readiness.may_announce(own.slot()).then(|| sign(cx, own.announcement, mirrors))
     }
@@ -346,9 +350,12 @@ impl Contribute {
         let contributors = cx.ground().drawn(slot.ordinal).len() as u64;
         let until = now + self.outgoing.push_time(now).times(contributors);
         let own = Own::new(now, &cx.charter, announcement, Stage::Encoded { until });
-        if cx.charter.manifest.pushes_to_all(contributors as usize)
-            && (cx.is_voter() || !cx.other_voters().is_empty())
-        {
+        // A voter proposes what it has announced, so the other voters would wait for its slow link at each of its turns.
+        let may_announce_first = match cx.other_voters().is_empty() {
+            true => cx.is_voter(),
+            false => !(cx.is_voter() && self.outgoing.is_slow),
+        };
+        if cx.charter.manifest.pushes_to_all(contributors as usize) && may_announce_first {
             let members = cx.ground().drawn(slot.ordinal);
             let to = cx
                 .connected
