@@ -9,7 +9,10 @@ import json
 import subprocess
 import tempfile
 import warnings
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +25,8 @@ from sklearn.pipeline import make_pipeline
 
 NODE = ["--threads=1", "--listen=127.0.0.1:0", "--no-upnp"]
 SITES = 3
+# A session that takes longer is stuck.
+MAX_SECONDS = 900
 # Driftless may be this far below the linear model, and must on average get this far from it to gradient boosting.
 TOLERANCE, SHARE_OF_GAP = 0.01, 0.5
 
@@ -108,8 +113,21 @@ def pooled(train: Any, test: Any, label: str) -> list[float]:
     return [score(test[label], (one.predict_proba if classes else one.predict)(inputs), classes) for one in fitted]
 
 
-def federated(sites: list[Any], test: Any, label: str, epsilon: float | None = None) -> Any:
-    """The predictions for the test set. With `epsilon`, every site protects its records with this budget."""
+def warnings_of(events: Iterator[Any]) -> list[str]:
+    """Reads a site's events until training has finished."""
+    before = takewhile(lambda e: e["event"] != "ended" and e.get("wait", {}).get("matter") != "converged", events)
+    return [event["text"] for event in before if event["event"] == "warning"]
+
+
+def federated(
+    sites: list[Any],
+    test: Any,
+    label: str,
+    epsilon: float | None = None,
+    summary_flags: Sequence[str] = (),
+    step_microseconds: Sequence[int] = (),
+) -> tuple[Any, list[str]]:
+    """The predictions for the test set, and all sites' warnings. With `epsilon`, every site protects its records."""
     budget = [f"--privacy-budget={epsilon}"] if epsilon else []
     options = [*budget, "--privacy-unit=record"] if budget else []
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as nodes:
@@ -117,9 +135,8 @@ def federated(sites: list[Any], test: Any, label: str, epsilon: float | None = N
 
         def start(site: int, *words: str) -> subprocess.Popen[bytes]:
             command = ["driftless", "--json", f"--dir={site}", *words]
-            output = subprocess.DEVNULL if words[0] == "join" else subprocess.PIPE
             log = nodes.enter_context((folder / f"{site}.log").open("a"))
-            node = nodes.enter_context(subprocess.Popen(command, stdout=output, stderr=log, cwd=folder))
+            node = nodes.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, cwd=folder))
             nodes.callback(node.kill)
             return node
 
@@ -129,23 +146,29 @@ def federated(sites: list[Any], test: Any, label: str, epsilon: float | None = N
             if node.returncode:
                 raise RuntimeError(f"{words}: {printed!r} {(folder / f'{site}.log').read_text()}")
 
+        def train(site: int, *words: str) -> Iterator[Any]:
+            pace = [f"--least-step={step}" for step in step_microseconds[site : site + 1]]
+            yield from map(json.loads, start(site, *words, f"--data={site}.csv", *options, *pace, *NODE).stdout or [])
+            raise RuntimeError(f"site {site} has stopped: {(folder / f'{site}.log').read_text()}")
+
         for site, rows in enumerate(sites):
             rows.to_csv(folder / f"{site}.csv", index=False)
-            run(site, "summarize", f"{site}.csv", f"--label={label}", f"--out={site}.toml", *budget)
-        run(0, "schema", *(f"{site}.toml" for site in range(SITES)), "--out=schema.toml")
-        new = ["new", "table", "--private", "--schema=schema.toml", "--data=0.csv", f"--min-sites={SITES}"]
-        events = map(json.loads, start(0, *new, *options, *NODE).stdout or [])
-        invitation = next(event["invitation"] for event in events if event["event"] == "founded")
-        for site in range(1, SITES):
-            start(site, "join", invitation, f"--data={site}.csv", *options, *NODE)
-        next(e for e in events if e["event"] == "ended" or e.get("wait", {}).get("matter") == "converged")
+            run(site, "summarize", f"{site}.csv", f"--label={label}", f"--out={site}.toml", *budget, *summary_flags)
+        run(0, "schema", *(f"{site}.toml" for site in range(len(sites))), "--out=schema.toml")
+        new = ["new", "table", "--private", "--schema=schema.toml", f"--min-sites={len(sites)}"]
+        events = [train(0, *new)]
+        invitation = next(event["invitation"] for event in events[0] if event["event"] == "founded")
+        events += [train(site, "join", invitation) for site in range(1, len(sites))]
+        pool = ThreadPoolExecutor(len(sites))
+        finished = as_completed([pool.submit(warnings_of, one) for one in events], MAX_SECONDS)
+        said = [text for site in finished for text in site.result()]
         test.to_csv(folder / "test.csv", index=False)
         run(0, "predict", "table", "test.csv", "--out=predicted.csv")
         predicted = pd.read_csv(folder / "predicted.csv")
     classes = classes_of(pd.concat(sites)[label])
     if not classes:
-        return predicted[f"predicted {label}"].to_numpy()
-    return predicted.reindex(columns=[f"probability of {one}" for one in classes], fill_value=0).to_numpy()
+        return predicted[f"predicted {label}"].to_numpy(), said
+    return predicted.reindex(columns=[f"probability of {one}" for one in classes], fill_value=0).to_numpy(), said
 
 
 def accuracy(names: list[str], seeds: int) -> list[str]:
@@ -155,7 +178,7 @@ def accuracy(names: list[str], seeds: int) -> list[str]:
         label, scores = TABLES[name].label, []
         for sites, test in (split(name, seed) for seed in range(seeds)):
             train = pd.concat(sites)
-            own = score(test[label], federated(sites, test, label), classes_of(train[label]))
+            own = score(test[label], federated(sites, test, label)[0], classes_of(train[label]))
             scores.append([own, *pooled(train, test, label)])
         own, linear, boosting = np.mean(scores, axis=0)
         each = np.round(scores, 3)[:, 0]
@@ -178,7 +201,7 @@ def calibration(names: list[str], seeds: int, thinned: float | None) -> list[str
         if len(classes) != 2:
             continue
         rare = test[label].value_counts().idxmin()
-        risk, truth = federated(sites, test, label, epsilon=8)[:, classes.index(rare)], test[label] == rare
+        risk, truth = federated(sites, test, label, epsilon=8)[0][:, classes.index(rare)], test[label] == rare
         # The frequency in a test set alone varies by a tenth.
         frequency = (pd.concat([*sites, test])[label] == rare).mean()
         loss, base = (metrics.log_loss(truth, one) for one in (risk, np.full(len(truth), frequency)))

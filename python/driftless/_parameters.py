@@ -18,8 +18,8 @@ from driftless._group import gathered, is_sharded, sharded_like
 
 # The number of differences that an error lists.
 _LISTED = 5
-# These buffers are always averaged. Others are, as long as they come to at most this many values, or this part of the
-# trained ones, since they are sent without compression.
+# With a shared dataset, these buffers are always averaged. Others are, as long as they come to at most this many
+# values, or this part of the trained ones, since they are sent without compression.
 _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _SMALL, _BUFFER_SHARE = 1 << 14, 64
 _MOST_REST_BYTES = 1 << 28
@@ -75,6 +75,7 @@ class Parameters:
         self._fixed = {name: one for name, one in named(model.named_parameters()).items() if name in frozen}
         self._names: list[str] = []
         self._ends: list[int] = []
+        self._shared: set[str] = set()
 
     @classmethod
     def of(
@@ -100,16 +101,27 @@ class Parameters:
         frozen = {name: fingerprint(one) for name, one in tensors.items() if name not in trained and _is_used(name)}
         return cls(model, trained, frozen)
 
-    def initial(self, has_local_buffers: bool, keep: bool) -> Callable[[Path], None]:
+    def share(self, names: Iterable[str]) -> None:
+        """Lets these buffers leave a site with private data, besides the statistics of PyTorch's normalization."""
+        self._shared, buffers = {names} if isinstance(names, str) else set(names), persistent_buffers(self.model)
+        for name in sorted(self._shared):
+            if name not in buffers or not buffers[name].is_floating_point() or buffers[name].element_size() > 4:
+                raise DriftlessError(f"shared_buffers lists {name!r}, but the model has no such buffer of float32")
+        layers = (one for one in self.model.modules() if isinstance(one, nn.modules.batchnorm._NormBase))
+        statistics = {id(getattr(layer, name)) for layer in layers for name in _STATISTICS}
+        self._shared |= {name for name, one in buffers.items() if id(one) in statistics}
+
+    def initial(self, has_local_buffers: bool, is_private: bool, keep: bool) -> Callable[[Path], None]:
         """Gathers what a session starts from, and returns a function that writes it for `driftless new --tensors`.
 
         Ranks that do not `keep` it only take part.
         """
         buffers = {} if has_local_buffers else persistent_buffers(self.model)
+        buffers = {name: one for name, one in buffers.items() if name in self._shared or not is_private}
         room = max(_SMALL, sum(one.numel() for one in self.trained.values()) // _BUFFER_SHARE)
         statistics = {}
         for name, one in sorted(buffers.items(), key=lambda pair: pair[1].numel()):
-            if name.rpartition(".")[2] in _STATISTICS:
+            if name in self._shared or name.rpartition(".")[2] in _STATISTICS:
                 statistics[name] = one
             elif one.is_floating_point() and one.element_size() <= 4 and one.numel() <= room and one.isfinite().all():
                 statistics[name], room = one, room - one.numel()
@@ -134,6 +146,8 @@ class Parameters:
             shapes[name] = tensor["shape"]
             if name not in buffers or list(buffers[name].shape) != shapes[name]:
                 raise DriftlessError(f"this model is not the session's, which has a buffer {name!r} of {shapes[name]}")
+        if description.get("samples") is None and description.get("language") is None:
+            self._check_shared([tensor["name"] for tensor in description.get("statistics", [])], buffers)
         for name, theirs in description.get("constants", {}).items():
             if name not in buffers or fingerprint(buffers[name]) != theirs:
                 logger.warning(
@@ -143,6 +157,21 @@ class Parameters:
                 )
         self._names = list(shapes)
         self._ends = list(itertools.accumulate(math.prod(shape) for shape in shapes.values()))
+
+    def _check_shared(self, averaged: list[str], buffers: Iterable[str]) -> None:
+        """A site decides for itself which buffers leave it, whatever the creator has chosen."""
+        if refused := [name for name in averaged if name not in self._shared]:
+            raise DriftlessError(
+                f"this session would send buffers of this site to the others, and replace them by their mean. If they "
+                f"hold nothing private, pass shared_buffers={refused}"
+            )
+        if averaged:
+            logger.info("these buffers are averaged between the sites: %s", _some(averaged))
+        if local := [name for name in buffers if name not in averaged]:
+            logger.warning(
+                "these buffers stay at this site: %s. If one is a random constant, seed PyTorch alike at all sites",
+                _some(local),
+            )
 
     def check_frozen(self) -> None:
         for name, tensor in self._fixed.items():
@@ -206,6 +235,10 @@ class Parameters:
 
     def are_finite(self) -> bool:
         return all(bool(gathered(tensor).isfinite().all()) for tensor in self.trained.values())
+
+
+def _some(names: list[str]) -> str:
+    return ", ".join(names[:_LISTED]) + (f" and {len(names) - _LISTED} more" if names[_LISTED:] else "")
 
 
 def _is_used(name: str) -> bool:

@@ -36,20 +36,23 @@ def create(
     epochs: int | None = None,
     unfreeze: Iterable[nn.Module | torch.Tensor] = (),
     local_buffers: bool = False,
+    shared_buffers: Iterable[str] = (),
     **options: Any,
 ) -> "Peer":
     """Creates a session that starts from the model's parameters, or resumes the session of this name.
 
     `batch_size` is per rank. The session ends when all peers together have trained for `epochs` passes over
     `dataset_size` samples; with `private=True`, when the sites have on average. `unfreeze` lists what is frozen now
-    and will be trained later. With `local_buffers`, each peer keeps its own running statistics. The other keywords are
-    the options of `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
+    and will be trained later. With `local_buffers`, each peer keeps its own running statistics. In a private session,
+    other buffers stay local unless every site names them in `shared_buffers`. The other keywords are the options of
+    `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
     """
     Peer._close_abandoned(name, options)
-    group, optimizers = Group(), _unwrapped(optimizer)
+    group, (model, optimizers) = Group(), _unwrapped(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze)
+    parameters.share(shared_buffers)
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
-    save = parameters.initial(local_buffers, keep=group.rank == 0)
+    save = parameters.initial(local_buffers, bool(options.get("private")), keep=group.rank == 0)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
     return peer._registered(name, options)
 
@@ -60,6 +63,7 @@ def join(
     optimizer: Optimizers,
     *,
     unfreeze: Iterable[nn.Module | torch.Tensor] = (),
+    shared_buffers: Iterable[str] = (),
     **options: Any,
 ) -> "Peer":
     """Joins or resumes a session with an invitation, or with a file that contains one.
@@ -68,16 +72,21 @@ def join(
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
     """
     Peer._close_abandoned(invitation, options)
-    optimizers = _unwrapped(optimizer)
+    model, optimizers = _unwrapped(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze)
+    parameters.share(shared_buffers)
     peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
     return peer._registered(invitation, options)
 
 
-def _unwrapped(optimizers: Optimizers) -> list[torch.optim.Optimizer]:
-    """Accelerate and Lightning wrap an optimizer."""
+def _unwrapped(model: nn.Module, optimizers: Optimizers) -> tuple[nn.Module, list[torch.optim.Optimizer]]:
+    """Accelerate and Lightning wrap an optimizer, and Opacus wraps the model too."""
     listed = optimizers if isinstance(optimizers, Sequence) else [optimizers]
-    return [getattr(one, "optimizer", one) for one in listed]
+    inner = [getattr(one, "optimizer", one) for one in listed]
+    # A session that was given Opacus's model with the original optimizer keeps the wrapper in its tensors' names.
+    if any(hasattr(one, "original_optimizer") for one in inner):
+        model = getattr(model, "_module", model)
+    return model, [getattr(one, "original_optimizer", one) for one in inner]
 
 
 def _settings(optimizer: torch.optim.Optimizer) -> str:
@@ -235,10 +244,14 @@ class Peer:
     @property
     def epoch(self) -> int:
         """The session's current pass over the dataset, counted from 0. Without an end, only this peer's steps count."""
-        end, rows = self._member.description.get("stop_at"), max(1, self._rows)
+        end, rows = self._member.description.get("stop_at"), self._epoch_samples(self._rows)
         if end is None:
             return self._taken * self._samples_per_step // rows
         return min(int(self._progress * end / rows + 1e-6), math.ceil(end / rows) - 1)
+
+    def _epoch_samples(self, rows: int) -> int:
+        """Sites with different numbers of `rows` have the creator's epoch."""
+        return int(self._member.description.get("epoch_samples") or max(1, rows))
 
     @property
     def _samples_per_step(self) -> int:
@@ -287,7 +300,8 @@ class Peer:
                     batch = send_to_device(batch, device)
                 yield batch
 
-        return Epochs(loader.dataset, self.batch_size, math.ceil(rows / self._samples_per_step), one_pass)
+        batches = math.ceil(self._epoch_samples(rows) / self._samples_per_step)
+        return Epochs(loader.dataset, self.batch_size, batches, one_pass)
 
     def _length(self, dataset: Dataset[Any]) -> int:
         if isinstance(dataset, (IterableDataset, DataLoader)) or not isinstance(dataset, Sized):

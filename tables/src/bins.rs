@@ -2,8 +2,8 @@
 
 use driftless_protocol::agreed::manifest::{Bins, Kind, Scale, Schema};
 
-/// Each quantile is the mean of this many neighbouring values, so that it is no single row's value.
-const POOLED: usize = 10;
+use crate::disclosure::{MIN_RECORDS, without_outliers};
+
 /// The fewest and the most bins of a column.
 const BINS: (usize, usize) = (4, 16);
 /// With fewer rows in each bin, for every two classes, a model would fit their noise.
@@ -13,9 +13,12 @@ const MOST_INPUTS: usize = 512;
 const MOST_VALUES: u64 = 1 << 26;
 
 /// Evenly spaced quantiles of a column, in ascending order and rounded to a hundredth or so of its scale. A short column has none.
+///
+/// Each is the mean of ten neighbouring values, or a value that ten records have. `values` has at most one for each record.
 #[must_use]
-pub fn quantiles(mut values: Vec<f32>, scale: Scale) -> Vec<f32> {
-    let steps = (values.len() / POOLED).saturating_sub(1).min(2 * BINS.1);
+pub fn quantiles(values: Vec<f32>, scale: Scale) -> Vec<f32> {
+    let mut values = without_outliers(&(0..).zip(values).collect::<Vec<_>>());
+    let steps = (values.len() / MIN_RECORDS).saturating_sub(1).min(2 * BINS.1);
     if steps < BINS.0 || scale.spread == 0.0 {
         return Vec::new();
     }
@@ -23,9 +26,16 @@ pub fn quantiles(mut values: Vec<f32>, scale: Scale) -> Vec<f32> {
     let decimals = 2 - scale.spread.log10().floor() as i32;
     let quantile = |step: usize| {
         // The outermost values are left out, since one of them could dominate its mean.
-        let first = POOLED / 2 + step * (values.len() - 2 * POOLED) / steps;
-        let mean =
-            values[first..first + POOLED].iter().map(|value| f64::from(*value)).sum::<f64>() / POOLED as f64;
+        let first = MIN_RECORDS / 2 + step * (values.len() - 2 * MIN_RECORDS) / steps;
+        let pooled = &values[first..first + MIN_RECORDS];
+        // A frequent value is known, so it could be subtracted from a mean.
+        let is_frequent = |value: &&f32| {
+            values.get(values.partition_point(|other| other < value) + MIN_RECORDS - 1) == Some(value)
+        };
+        let mean = match pooled.iter().find(is_frequent) {
+            Some(frequent) => f64::from(*frequent),
+            None => pooled.iter().map(|value| f64::from(*value)).sum::<f64>() / MIN_RECORDS as f64,
+        };
         ((mean * 10_f64.powi(decimals)).round() / 10_f64.powi(decimals)) as f32
     };
     (0..=steps).map(quantile).collect()
@@ -76,9 +86,22 @@ mod tests {
     fn quantiles_are_means_of_ten_values_and_hide_an_outlier() {
         let scale = Scale { middle: 30.0, spread: 17.0 };
         let mut values: Vec<f32> = (0..60_u8).map(f32::from).collect();
-        values[59] = 8300.0;
+        values.push(8300.0);
         assert_eq!(quantiles(values, scale), [9.5, 17.5, 25.5, 33.5, 41.5, 49.5]);
         assert_eq!(quantiles(vec![1.0; 49], scale), [0.0; 0]);
+    }
+
+    #[test]
+    fn no_quantile_mixes_a_few_doses_with_the_zeros_of_the_others() {
+        for patients in 1..120 {
+            let values = (0..600_u16).map(|at| if at < patients { f32::from(437 + at) } else { 0.0 });
+            let found = quantiles(values.collect(), Scale { middle: 10.0, spread: 70.0 });
+            // The mean of the ten lowest doses is 441.5.
+            assert!(
+                found.len() == 33 && found.iter().all(|one| *one == 0.0 || *one >= 441.5),
+                "{patients}: {found:?}"
+            );
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub enum Cell<'a> {
 }
 
 /// The missing-value markers of statistics programs and spreadsheets.
-const MISSING: [&str; 15] =
+pub(crate) const MISSING: [&str; 15] =
     ["NA", "N/A", "#N/A", "NaN", "nan", "n/a", "na", "null", "NULL", "Null", "None", "<NA>", "?", "-", "."];
 
 /// The markers that rules 6 keeps as text. `None` and `-` may be categories, and `?` sets the default for missing values.

@@ -282,7 +282,7 @@ fn number(cell: &Cell<'_>, mark: Mark, name: &str) -> Result<Value, CellError> {
     mark.number(cell, name)?.map(Value::Number).ok_or_else(none)
 }
 
-fn category(categories: &Categories, cell: &Cell<'_>, mark: Mark) -> Value {
+pub(crate) fn category(categories: &Categories, cell: &Cell<'_>, mark: Mark) -> Value {
     let is_word = categories.has_words && categories.other.is_some() && !cell.is_missing();
     match (*cell != Cell::Empty).then(|| categories.find(cell, mark)).flatten() {
         Some(found) => Value::Listed(found),

@@ -141,7 +141,9 @@ pub enum CellError {
         text: String,
     },
     /// A value is not one of the column's categories.
-    #[error("{column} is {text:?}, but must be one of {known}")]
+    #[error(
+        "{column} is {text:?}, but must be one of {known}; --map COLUMN:OWN=VALUE gives a value another name"
+    )]
     Word {
         /// The column.
         column: String,

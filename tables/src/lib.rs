@@ -34,9 +34,10 @@
 //! | `datasets` | the files, records and formats of a language model's dataset |
 //! | `preparation` | what a session stores of such a dataset: plain text, token files or shards |
 //! | `survey`, `describe` | column statistics and schema inference |
+//! | `disclosure` | the values that the statistics of a private column may depend on |
 //! | `bins`, `summary` | the bins of numeric columns, and the schema of several sites |
 //! | `matching`, `categories`, `encode` | matching a file to a schema, and encoding its rows |
-//! | `reading` | the differences between the rules of sessions |
+//! | `reading` | the differences between the rules of sessions, and a site's own names and values |
 //! | `profile` | what a site is told about its table |
 //! | `split` | training and validation rows |
 
@@ -50,6 +51,7 @@ pub mod datasets;
 mod date;
 mod delimited;
 mod describe;
+mod disclosure;
 mod encode;
 mod error;
 #[cfg(any(test, fuzzing))]
@@ -90,8 +92,9 @@ pub use {
     bins::{add_bins, quantiles},
     content::looks_like_table,
     describe::{Choices, describe_as},
+    disclosure::MIN_RECORDS,
     encode::read_as,
-    onnx::{onnx_with, output_name},
+    onnx::{onnx_as, onnx_with, output_name},
     profile::{Profile, column_values},
     reading::{Dialect, Reading},
     spelling::key as name_key,

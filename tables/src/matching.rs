@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use driftless_protocol::agreed::manifest::Schema;
 
 use crate::error::{TableError, some};
-use crate::reading::Dialect;
+use crate::reading::{Dialect, Reading};
 use crate::sheet::Sheet;
 use crate::spelling::key;
 
@@ -34,9 +34,10 @@ pub(crate) fn named(sheet: &Sheet, name: &str, flag: &str) -> Result<usize, Tabl
 }
 
 /// The file's column names, with those of `--rename` replaced.
-pub(crate) fn renamed(sheet: &Sheet, pairs: &BTreeMap<String, String>) -> Result<Vec<String>, TableError> {
+pub(crate) fn renamed(sheet: &Sheet, reading: &Reading) -> Result<Vec<String>, TableError> {
+    let pairs: BTreeMap<&String, &String> = reading.renamed_columns().collect();
     let mut names = sheet.names().to_vec();
-    for (own, new) in pairs {
+    for (own, new) in &pairs {
         names[named(sheet, own, "--rename")?].clone_from(new);
     }
     let reason = match pairs

@@ -1,12 +1,12 @@
 //! Compares a site's table with the session's schema, and counts what is dropped, filled or unknown. The result stays at the site.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Scale, Schema, Target};
 
 use crate::cell::Cell;
-use crate::encode::{Encoder, Value};
+use crate::encode::{Encoder, Value, short_hash};
 use crate::error::{TableError, count, some};
 use crate::reading::Reading;
 use crate::sheet::Sheet;
@@ -125,7 +125,7 @@ fn each_row(
 }
 
 /// The values of each of the schema's columns, and last of the label: numbers, days, or the indices of listed categories. Each
-/// group gives one row only.
+/// group gives one value to a column, drawn from its rows that have one. The draw depends on no other group.
 ///
 /// # Errors
 /// Fails if a value does not fit the schema.
@@ -134,18 +134,41 @@ pub fn column_values(
     schema: &Schema,
     reading: &Reading,
 ) -> Result<Vec<Vec<f32>>, TableError> {
-    let (mut columns, mut groups) = (vec![Vec::new(); schema.columns.len() + 1], HashSet::new());
+    let width = schema.columns.len() + 1;
+    let (mut columns, mut groups) = (vec![Vec::new(); width], HashMap::new());
+    // The rows without a group may all be of one subject.
+    let unknown = schema.columns.iter().any(|column| column.holds == Kind::Group).then_some(0);
     each_row(paths, schema, reading, true, &mut |row| {
-        if row.group.is_none_or(|group| groups.insert(group)) {
-            for (column, value) in columns.iter_mut().zip(row.values.iter().chain([&row.label])) {
-                match value {
-                    Value::Number(number) => column.push(*number),
-                    Value::Listed(at) => column.push(*at as f32),
-                    Value::Missing | Value::Unlisted => {}
+        // For each column, the number of the group's values so far, and the index of the drawn one.
+        let mut draws = row
+            .group
+            .or(unknown)
+            .map(|group| groups.entry(group).or_insert_with(|| vec![(0_u32, 0_u32); width]));
+        for (at, (column, value)) in columns.iter_mut().zip(row.values.iter().chain([&row.label])).enumerate()
+        {
+            let value = match value {
+                Value::Number(number) => *number,
+                Value::Listed(listed) => *listed as f32,
+                // It takes part in the draw, since whether it is listed depends on other groups.
+                Value::Unlisted => f32::NAN,
+                Value::Missing => continue,
+            };
+            match draws.as_mut().map(|draws| &mut draws[at]) {
+                Some((seen @ 1.., index)) => {
+                    *seen += 1;
+                    let lot = [row.group.unwrap_or(0), at as u64, u64::from(*seen)].map(u64::to_le_bytes);
+                    if short_hash(lot.as_flattened()).is_multiple_of(u64::from(*seen)) {
+                        column[*index as usize] = value;
+                    }
+                }
+                first => {
+                    first.into_iter().for_each(|draw| *draw = (1, column.len() as u32));
+                    column.push(value);
                 }
             }
         }
     })?;
+    columns.iter_mut().for_each(|column| column.retain(|value| !value.is_nan()));
     Ok(columns)
 }
 
@@ -222,6 +245,16 @@ impl<'s> Profile<'s> {
                 ),
             });
         }
+        if let Target::Classes(names) = &self.schema.label.holds
+            && let Some((other, rows @ 1..)) =
+                names.iter().zip(&self.label.listed).find(|(name, _)| *name == Schema::OTHER)
+        {
+            notes.push(format!(
+                "the label {} counts as {other} in {}",
+                self.schema.label.name,
+                count(*rows, "row")
+            ));
+        }
         notes.into_iter().map(|note| format!("note: {note}")).collect()
     }
 
@@ -296,7 +329,7 @@ impl<'s> Profile<'s> {
             _ if self.rows < FEWEST => None,
             _ if tally.missing == self.rows => Some("has no values".into()),
             Kind::Category(known) if 10 * tally.unlisted >= 9 * self.rows => Some(format!(
-                "has hardly any of the session's categories, which are {}; check how it is coded",
+                "has hardly any of the session's categories, which are {}; check how it is coded, and see --map",
                 some(known)
             )),
             _ => unlike(&tally.numbers, &kind.scale()?, kind.is_date()),

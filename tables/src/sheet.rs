@@ -1,5 +1,6 @@
 //! A table file of any supported format: its column names, and a stream of its rows.
 
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::Schema;
@@ -10,6 +11,7 @@ use crate::content::{Content, MAX_VALUES};
 use crate::delimited::Delimited;
 use crate::error::{CellError, TableError, count};
 use crate::header::{self, Layout};
+use crate::marks::Mark;
 use crate::reading::{Dialect, Reading};
 use crate::sparse::Sparse;
 use crate::spelling;
@@ -74,6 +76,8 @@ pub struct Sheet {
     layout: Layout,
     /// The names of the columns, after renaming.
     names: Vec<String>,
+    /// By column, the replacement of each mapped value, by the key of its spellings.
+    mapped: BTreeMap<usize, HashMap<String, String>>,
     pub(crate) dialect: Dialect,
 }
 
@@ -119,8 +123,19 @@ impl Sheet {
                     .ok_or_else(|| TableError::file(path, "not a table: no row has more than one cell"))?
             }
         };
-        let mut sheet = Sheet { path: path.to_owned(), source, names: layout.names.clone(), layout, dialect };
-        sheet.names = crate::matching::renamed(&sheet, &reading.renamed)?;
+        let mut sheet = Sheet {
+            path: path.to_owned(),
+            source,
+            names: layout.names.clone(),
+            layout,
+            mapped: BTreeMap::new(),
+            dialect,
+        };
+        sheet.names = crate::matching::renamed(&sheet, reading)?;
+        for [column, own, value] in reading.mapped_values() {
+            let at = crate::matching::named(&sheet, column, "--map")?;
+            sheet.mapped.entry(at).or_default().insert(Mark::PLAIN.code(&Cell::Text(own)).0, value.into());
+        }
         // Its last column is the label.
         let found =
             sheet.names().len().checked_sub(1).ok_or_else(|| TableError::file(path, "it has no columns"))?;
@@ -217,6 +232,21 @@ impl Sheet {
 
     /// Like [`Sheet::rows`], but `with` can stop early. Returns the last line if it was skipped as a note or a total.
     pub(crate) fn scan(&self, with: &mut Each<'_>) -> Result<Option<u64>, TableError> {
+        if self.mapped.is_empty() {
+            return self.scan_as_written(with);
+        }
+        self.scan_as_written(&mut |line, cells| {
+            let mut cells = cells.to_vec();
+            for (at, values) in &self.mapped {
+                if let Some(value) = values.get(&Mark::PLAIN.code(&cells[*at]).0) {
+                    cells[*at] = Cell::written(value, self.dialect);
+                }
+            }
+            with(line, &cells)
+        })
+    }
+
+    fn scan_as_written(&self, with: &mut Each<'_>) -> Result<Option<u64>, TableError> {
         let width = self.layout.names.len();
         let wrong = |line, error| Err(Stop::Error(TableError::cell(&self.path, line, error)));
         // A note or a total below the table is not a row, but only the following rows show whether this is the end.

@@ -141,6 +141,7 @@ const SAMPLES: &[&str] = &[
     "--one-vs-rest ill",
     "--sheet other",
     "--private | --rename dose=amount",
+    "--private | --map outcome:ill=sick",
     "--equal-weights",
     "--min-sites 5",
     "--secure-aggregation",

@@ -9,7 +9,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
-use driftless_protocol::agreed::manifest::Gaps;
+use driftless_protocol::agreed::manifest::{Gaps, Manifest};
 use driftless_protocol::basics::quantity::size;
 
 use crate::bandwidth::Rate;
@@ -20,9 +20,10 @@ use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithP
 use crate::engine::device::{Device, Share};
 use crate::engine::table::TableSettings;
 use crate::engine::thread::slow_down;
-use crate::error::CommandError;
+use crate::error::{CommandError, no_privacy};
+use crate::privacy::stated::Stated;
 use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
-use crate::store::SessionFolder;
+use crate::store::{Folder, SessionFolder};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NodeFlags {
@@ -190,9 +191,23 @@ pub(crate) struct PrivacyFlags {
         default_value_t
     )]
     pub privacy_unit: Unit,
+    /// Send without noise, although this data folder has stated a privacy budget before.
+    #[arg(help_heading = "Differential privacy", long, conflicts_with = "privacy_budget")]
+    pub no_privacy_budget: bool,
 }
 
 impl PrivacyFlags {
+    /// Refuses a session that drops a budget of its data folder, unless the user has asked for that. See [`Stated::check`].
+    pub(super) fn check_stated(
+        &self,
+        folder: &Folder,
+        manifest: &Manifest,
+        data: &[PathBuf],
+    ) -> Result<(), CommandError> {
+        let check = || Stated::read(folder)?.check(&folder.session(manifest.id()), manifest, data);
+        if self.no_privacy_budget { Ok(()) } else { check().map_err(no_privacy) }
+    }
+
     /// The privacy budget, if differential privacy is enabled.
     pub(super) fn budget(&self) -> Option<Budget> {
         let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
@@ -213,6 +228,18 @@ pub(crate) struct TableFileFlags {
     /// Give a column of these files the name that it has in the session. This may be repeated.
     #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = renaming)]
     rename: Vec<(String, String)>,
+    /// Read a value of a column as the one that the session has for it, or as missing if VALUE is empty. This may be repeated.
+    #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = mapping)]
+    map: Vec<[String; 3]>,
+}
+
+/// Parses `--map`.
+pub(super) fn mapping(text: &str) -> Result<[String; 3], &'static str> {
+    let parts = text.split_once(':').and_then(|(column, values)| Some((column, values.rsplit_once('=')?)));
+    parts
+        .map(|(column, (own, value))| [column, own, value].map(|part| part.trim().to_owned()))
+        .filter(|[column, own, _]| !column.is_empty() && !own.is_empty())
+        .ok_or("give the column, your value and the session's, as in sex:M=male")
 }
 
 /// Parses `--rename`.
@@ -229,6 +256,7 @@ impl TableFileFlags {
             sheet: self.sheet.clone(),
             missing: self.missing.map(Into::into),
             renamed: self.rename.iter().cloned().collect(),
+            mapped: self.map.clone(),
         }
     }
 }

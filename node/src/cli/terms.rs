@@ -31,7 +31,8 @@ pub(crate) struct TermsArguments {
     /// Refuse a session without secure aggregation, or with rules that do not hold against a dishonest coordinator.
     #[arg(long)]
     pub require_secure_aggregation: bool,
-    /// Refuse a session that plans updates from fewer than N rows (batch size times local steps).
+    /// Refuse a session that plans updates from fewer than N rows (batch size times local steps), and send none if this site
+    /// has fewer.
     #[arg(long, value_name = "N")]
     pub require_rows: Option<u64>,
     /// Refuse a session that was not created by this key, as `driftless identity` prints it.
@@ -146,7 +147,7 @@ impl SessionTerms {
             voters: charter.founding_seats(),
             secure_aggregation: charter.is_masked(),
             has_round_keys: charter.features.round_keys,
-            weighs_rows: manifest.data.houses().is_some_and(|sites| sites.weight != Weight::Equal),
+            weighs_rows: charter.features.site_weight.is_some_and(|weight| weight != Weight::Equal),
             rows_per_update: rows_per_update(manifest),
             privacy,
         }

@@ -184,7 +184,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Import(options) => import::run(options, &dir()?, &hub(), output).await,
         Command::Preview(options) => preview::run(options, &hub(), output).await,
         Command::Summarize(options) => summarize::summarize(options, &dir()?, output),
-        Command::Schema(options) => summarize::merge_summaries(options, output),
+        Command::Schema(options) => summarize::merge_summaries(options, dir().ok(), output),
         Command::Plan(options) => match &options.invitation {
             Some(invitation) => join::preview(invitation, dir()?, output).await,
             None => plan::run(options, &hub(), output).await,

@@ -21,6 +21,8 @@ pub(super) struct Draft {
     pub has_default_end: bool,
     /// The expected peers with their speed at its batch size, if its settings were decided for them.
     pub around: Option<Circumstances>,
+    /// The bytes of memory for a table, which the planner does not know of.
+    pub dataset_memory: u64,
     files: SessionFiles,
     /// A state with the initial parameters, unless they follow from the seed.
     imported: Option<State>,
@@ -50,7 +52,7 @@ impl Draft {
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, has_default_end: false, around: None, files, imported })
+        Ok(Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported })
     }
 
     /// Moves the session to the requested rules, or else to the newest.

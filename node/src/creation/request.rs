@@ -21,7 +21,7 @@ use crate::error::CommandError;
 use crate::privacy::Budget;
 use crate::terminal::output::Output;
 
-/// A site's weight is capped at this multiple of the creator's row count.
+/// In an open session, a site's weight is capped at this multiple of the creator's row count.
 const MOST_TIMES: u64 = 10;
 
 /// A session as its creator asks for it. What only some sources can use is part of the [`Source`].
@@ -61,6 +61,8 @@ pub(crate) struct Created {
     pub has_default_end: bool,
     /// The expected peers with their speed at the chosen batch size, if the settings were decided for them.
     pub around: Option<Circumstances>,
+    /// The bytes of memory for a new table, which the planner does not know of.
+    pub dataset_memory: u64,
 }
 
 /// Which peers vote.
@@ -156,6 +158,7 @@ impl Request {
         Ok(Created {
             has_default_end: draft.has_default_end,
             around: draft.around,
+            dataset_memory: draft.dataset_memory,
             session: draft.sign(creator.signer)?,
             budget,
         })
@@ -234,9 +237,15 @@ impl Request {
         if self.is_open { Admission::Open } else { Admission::Invitation { issuer: creator } }
     }
 
+    /// The most rows that a site's weight may count, for a creator with this many. An invited site counts in full.
+    pub(super) fn max_site_weight(&self, rows: u64) -> u32 {
+        let capped = u32::try_from(rows.saturating_mul(MOST_TIMES)).ok();
+        capped.filter(|_| self.is_open || !self.has_newest_rules()).unwrap_or(u32::MAX)
+    }
+
     /// The site weighting and start condition, for a creator with this many rows.
     pub(super) fn site_settings(&self, rows: u64) -> Houses {
-        let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
+        let at_most = self.max_site_weight(rows);
         let weight = if self.sites.have_equal_weights { Weight::Equal } else { Weight::Rows { at_most } };
         // A site with a privacy budget sends nothing while it is alone.
         let fewest = if self.privacy.is_some() { 2 } else { 1 };

@@ -1,8 +1,10 @@
 //! Adapts the training engine of `driftless_compute` to a session.
 
+mod calibration;
 pub(crate) mod data;
 pub mod device;
 mod encoding;
+mod estimate;
 #[doc(hidden)]
 pub mod memory;
 pub mod predictor;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use driftless_compute::{Data, DataError};
-use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
+use driftless_compute::{Data, DataError, Table};
+use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use driftless_tables::{Profile, Reading, Repeats, TableError};
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,10 @@ use crate::privacy::{Budget, Ledger, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
 
 const FILE: &str = "table.toml";
+/// The bytes for a row's hash, position and group.
+const SPLIT_BYTES: u64 = 40;
+/// A joiner is told of a table that takes at least this many bytes of memory.
+const LARGE: u64 = 10_000_000;
 
 /// How a site reads its own files.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -24,12 +28,18 @@ pub(crate) struct TableSettings {
     /// The session's name of each column that has another one in the files.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: BTreeMap<String, String>,
+    /// The values that have another name in the session, each as its column, the own value and the session's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mapped: Vec<[String; 3]>,
 }
 
 impl TableSettings {
     /// How files are read for a new session.
     pub(crate) fn reading(&self) -> Reading {
-        Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() }
+        let mut reading =
+            Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() };
+        self.mapped.iter().for_each(|[column, own, value]| reading.map_value(column, own, value));
+        reading
     }
 
     pub(crate) fn read(folder: &SessionFolder) -> Result<TableSettings, StoreError> {
@@ -100,6 +110,19 @@ impl TableReader {
         driftless_presets::tables::open_as(files, &self.schema, &self.reading, self.seed, repeats)
     }
 
+    /// The bytes of memory that [`open`](Self::open) takes for so many rows. They are held twice while they are split.
+    pub(crate) fn memory(&self, rows: u64) -> u64 {
+        rows * (2 * size_of::<f32>() as u64 * (self.schema.inputs() as u64 + 1) + SPLIT_BYTES)
+    }
+
+    /// The number of records among the validation rows of the `table` that was opened from these files.
+    pub(crate) fn validation_records(&self, files: &[PathBuf], table: &Table) -> Result<u64, TableError> {
+        Ok(match self.schema.columns.iter().any(|column| column.holds == Kind::Group) {
+            true => self.profile(files, true)?.records.saturating_sub(table.records() as u64),
+            false => table.validation_rows(),
+        })
+    }
+
     pub(crate) fn profile(&self, files: &[PathBuf], needs_label: bool) -> Result<Profile<'_>, TableError> {
         Profile::read(files, &self.schema, &self.reading, needs_label)
     }
@@ -109,6 +132,9 @@ impl TableReader {
         let profile = self.profile(files, true)?;
         let mut lines = [profile.notes(), profile.unused(), profile.warnings()].concat();
         lines.extend(self.check_records(&profile, files)?);
+        if let memory @ LARGE.. = self.memory(profile.rows) {
+            lines.push(format!("note: this site's table takes another {} MB of memory", memory / 1_000_000));
+        }
         if self.schema.balanced && self.record_delta.is_some() {
             lines.push(
                 "note: this site does not oversample rare classes, because DP-SGD samples all records alike"

@@ -7,24 +7,16 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
+use super::calibration::Calibration;
+use super::estimate::Estimate;
 use super::predictor::Predictor;
 use super::quality::{Quality, likeliest};
 
-/// The 97.5th percentile of the normal distribution.
-const Z: f64 = 1.959_964;
 const RESAMPLES: usize = 400;
 /// A resample has at most this many predictions. The interval of a larger table is then narrowed by the root of the ratio.
 const RESAMPLED: usize = 20_000;
 /// The calibration table has up to ten lines, of at least this many rows each.
 const ROWS_PER_LINE: usize = 50;
-
-/// A figure with its 95% interval.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-struct Estimate {
-    value: f64,
-    low: f64,
-    high: f64,
-}
 
 /// Some rows' mean prediction, and what was observed.
 #[derive(Debug, Serialize)]
@@ -46,36 +38,8 @@ pub(crate) struct Uncertainty {
     overall: Observed,
     /// By ascending prediction.
     calibration: Vec<Observed>,
-}
-
-impl Estimate {
-    /// Wilson's interval of a proportion.
-    fn of_share(value: f64, rows: f64) -> Estimate {
-        let (centre, half) = (
-            value + Z * Z / (2.0 * rows),
-            Z * (value * (1.0 - value) / rows + (Z / rows / 2.0).powi(2)).sqrt(),
-        );
-        let [low, high] =
-            [centre - half, centre + half].map(|end| (end / (1.0 + Z * Z / rows)).clamp(0.0, 1.0));
-        Estimate { value, low, high }
-    }
-
-    fn of_mean(values: &[f64]) -> Estimate {
-        let rows = values.len() as f64;
-        let value = values.iter().sum::<f64>() / rows;
-        let variance = values.iter().map(|one| (one - value).powi(2)).sum::<f64>() / (rows - 1.0).max(1.0);
-        Estimate {
-            value,
-            low: value - Z * (variance / rows).sqrt(),
-            high: value + Z * (variance / rows).sqrt(),
-        }
-    }
-}
-
-impl std::fmt::Display for Estimate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:.3} ({:.3} to {:.3})", self.value, self.low, self.high)
-    }
+    #[serde(flatten)]
+    means: Calibration,
 }
 
 /// The figures that have no interval in closed form.
@@ -181,7 +145,14 @@ impl Uncertainty {
         };
         let per_line = pairs.len().div_ceil((pairs.len() / ROWS_PER_LINE).clamp(1, 10));
         let (overall, calibration) = (observe(&pairs), pairs.chunks(per_line).map(observe).collect());
-        Uncertainty { intervals, base_log_loss, calibrated, overall, calibration }
+        Uncertainty {
+            intervals,
+            base_log_loss,
+            calibrated,
+            overall,
+            calibration,
+            means: Calibration::of(&schema.label, predicted, labels),
+        }
     }
 
     /// The same as lines of text.
@@ -206,6 +177,7 @@ impl Uncertainty {
         lines.extend(
             parts.map(|one| line(one.rows.to_string(), one)).chain([line("all".into(), &self.overall)]),
         );
+        lines.extend(self.means.lines());
         lines
     }
 }
@@ -249,7 +221,7 @@ mod tests {
         // The recalls are 0.8 of 10,000 rows and 0.6 of 30,000, so their mean has a standard error of 0.00245.
         let Estimate { value, low, high } = found.intervals["balanced_accuracy"];
         assert!(
-            (value - 0.7).abs() < 1e-9 && ((high - low) / (2.0 * Z * 0.00245) - 1.0).abs() < 0.15,
+            (value - 0.7).abs() < 1e-9 && ((high - low) / (2.0 * 1.96 * 0.00245) - 1.0).abs() < 0.15,
             "{low} {high}"
         );
     }

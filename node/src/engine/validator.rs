@@ -8,6 +8,7 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{self, Manifest, Schema, Target};
 use driftless_protocol::model::Model;
 
+use super::calibration::Calibration;
 use super::predictor::Predictor;
 use super::quality::Quality;
 use super::{EngineSetupError, parameters, shape_of};
@@ -32,6 +33,7 @@ pub(crate) struct Measured {
     /// Nats per row, or the mean squared error of the standardized label.
     pub loss: f64,
     pub quality: Quality,
+    pub calibration: Calibration,
 }
 
 impl Validator {
@@ -69,7 +71,8 @@ impl Validator {
         let rows = self.labels.len();
         let loss =
             predicted.chunks(schema.outputs()).zip(&self.labels).map(loss_of).sum::<f64>() / rows as f64;
-        Ok(Measured { rows, loss, quality: self.predictor.quality(&predicted, &self.labels) })
+        let calibration = Calibration::of(&schema.label, &predicted, &self.labels);
+        Ok(Measured { rows, loss, calibration, quality: self.predictor.quality(&predicted, &self.labels) })
     }
 }
 

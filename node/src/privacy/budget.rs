@@ -4,7 +4,7 @@
 //! the updates with Rényi differential privacy at the best order (Mironov 2017, arXiv 1702.07476). Two datasets are neighbors
 //! if one has the site as a whole and the other does not.
 
-use driftless_protocol::agreed::manifest::{Manifest, Schema};
+use driftless_protocol::agreed::manifest::{Kind, Manifest, Schema};
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use rand::SeedableRng;
 use rand::rngs::{StdRng, SysRng};
@@ -12,9 +12,12 @@ use rand_distr::{Distribution, StandardNormal};
 use serde::{Deserialize, Serialize};
 
 use super::PrivacyError;
+use super::dp_sgd::Growth;
 use super::summaries::Cost;
 
 pub(crate) const DEFAULT_DELTA: f64 = 1e-5;
+/// An adaptive clipping norm grows at most by this factor.
+const MAX_GROWTH: f64 = 1000.0;
 
 /// A site's differential privacy parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -73,6 +76,29 @@ impl Budget {
     /// The same for a session. The learning rates of older rules suit a norm of 1.
     pub(crate) fn for_session(self, manifest: &Manifest) -> Budget {
         self.with_clip_for(manifest.data.schema().filter(|_| manifest.features().extensions))
+    }
+
+    /// How an open clipping norm may grow. The default covers a row of two classes, and half a row of more. Nothing bounds the error
+    /// of a measurement, or the number of rows in a group.
+    pub(super) fn growth(&self, manifest: &Manifest) -> Option<Growth> {
+        let schema =
+            manifest.data.schema().filter(|_| self.is_clip_open && manifest.features().extensions)?;
+        let limit = match schema.outputs() {
+            _ if schema.columns.iter().any(|column| column.holds == Kind::Group) => MAX_GROWTH,
+            1 => MAX_GROWTH,
+            2 => return None,
+            _ => 2.0,
+        };
+        Some(Growth { factor: 1.0, limit })
+    }
+
+    /// The flags of `new` and `join` that ask for this epsilon, unit and delta.
+    pub(crate) fn flags(&self) -> String {
+        let Terms { budget, delta, .. } = self.terms;
+        let unit = if self.unit == Unit::Record { " --privacy-unit record" } else { "" };
+        let delta =
+            if delta == DEFAULT_DELTA { String::new() } else { format!(" --privacy-delta {delta:e}") };
+        format!("--privacy-budget {budget}{unit}{delta}")
     }
 
     /// What all statistics have cost, as rho.

@@ -15,8 +15,10 @@ use driftless_protocol::session::contribute::worker::{
     Engine, EngineFailure, Evaluation, Perturbation, Samples, Work, WorkDone, Worker, difference,
 };
 
+use super::Site;
+use super::budget::secret_random;
+use super::dp_sgd::DpSgd;
 use super::log::Logged;
-use super::{Site, dp_sgd};
 use crate::store::StoreError;
 
 /// How long to wait before writing to a full disk again.
@@ -32,8 +34,10 @@ pub(crate) struct Gate<E> {
 
 impl<E: Engine> Gate<E> {
     pub(crate) fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
-        let worker =
-            Worker::new(Noised { engine, site: site.clone(), protected: false, loss: 0.0 }, charter)?;
+        let worker = Worker::new(
+            Noised { engine, site: site.clone(), dp_sgd: site.dp_sgd(), protected: false, loss: 0.0 },
+            charter,
+        )?;
         Ok(Gate { worker, site, measured: None })
     }
 
@@ -43,7 +47,7 @@ impl<E: Engine> Gate<E> {
         let done = self.worker.execute(work);
         let mut noise = std::mem::take(&mut self.worker.engine().protected);
         // With DP-SGD, any update is computed from noisy gradients only.
-        if self.site.dp_sgd().is_some() && matches!(done, WorkDone::Encoded { .. }) {
+        if self.site.protects_records() && matches!(done, WorkDone::Encoded { .. }) {
             if let Err(failure) = self.site.charge() {
                 return WorkDone::Failed(failure);
             }
@@ -57,6 +61,11 @@ impl<E: Engine> Gate<E> {
                 let reason =
                     "this method's update cannot be given the noise that the privacy budget requires";
                 return WorkDone::Failed(EngineFailure::Other(reason.into()));
+            }
+            WorkDone::Encoded { .. } | WorkDone::Measured { .. }
+                if let Some(reason) = self.site.too_few() =>
+            {
+                return WorkDone::Failed(EngineFailure::Spent(reason));
             }
             WorkDone::Encoded { slot, bytes } => {
                 let (hash, bytes) = (Some(Hash::of(bytes)), bytes.len() as u64);
@@ -109,6 +118,7 @@ impl<E: Engine> Gate<E> {
 struct Noised<E> {
     engine: E,
     site: Arc<Site>,
+    dp_sgd: Option<DpSgd>,
     /// Whether the present order produced such an update.
     protected: bool,
     /// The loss of the latest step of DP-SGD that sampled a record.
@@ -123,7 +133,7 @@ impl<E: Engine> Engine for Noised<E> {
         codec: Codec,
         noise: u64,
     ) -> Result<Vec<u8>, EngineFailure> {
-        let Some(terms) = self.site.budget().filter(|_| self.site.dp_sgd().is_none()) else {
+        let Some(terms) = self.site.budget().filter(|_| self.dp_sgd.is_none()) else {
             return self.engine.encode(ranges, outer, codec, noise);
         };
         let mut update = difference(&mut self.engine, ranges, outer)?;
@@ -140,11 +150,12 @@ impl<E: Engine> Engine for Noised<E> {
     }
 
     fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
-        let Some((terms, rate)) = self.site.dp_sgd() else { return self.engine.train(samples, progress) };
-        let mut gradient = vec![0.0; self.tensors().iter().map(|(_, _, len)| len).sum()];
+        let Some(dp_sgd) = &mut self.dp_sgd else { return self.engine.train(samples, progress) };
+        let mut random = secret_random().map_err(EngineFailure::Other)?;
+        let mut gradient = vec![0.0; self.engine.tensors().iter().map(|(_, _, len)| len).sum()];
         let mut losses = Vec::new();
-        for progress in &progress[..self.site.charge_steps(progress.len())?] {
-            self.loss = dp_sgd::gradient(&mut self.engine, terms, rate, &mut gradient)?.unwrap_or(self.loss);
+        for progress in &progress[..self.site.charge_steps(progress.len(), dp_sgd.growth)?] {
+            self.loss = dp_sgd.gradient(&mut self.engine, &mut random, &mut gradient)?.unwrap_or(self.loss);
             self.engine.apply_gradient(&gradient, *progress)?;
             losses.push(self.loss);
         }
@@ -170,9 +181,10 @@ impl<E: Engine> Engine for Noised<E> {
     }
 
     fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure> {
-        let Some((terms, rate)) = self.site.dp_sgd() else { return self.engine.gradient(samples, into) };
-        self.site.charge_steps(1)?;
-        self.loss = dp_sgd::gradient(&mut self.engine, terms, rate, into)?.unwrap_or(self.loss);
+        let Some(dp_sgd) = &mut self.dp_sgd else { return self.engine.gradient(samples, into) };
+        let mut random = secret_random().map_err(EngineFailure::Other)?;
+        self.site.charge_steps(1, dp_sgd.growth)?;
+        self.loss = dp_sgd.gradient(&mut self.engine, &mut random, into)?.unwrap_or(self.loss);
         Ok(self.loss)
     }
 

@@ -15,6 +15,7 @@ use driftless_protocol::session::contribute::worker::EngineFailure;
 use serde::{Deserialize, Serialize};
 
 use super::accountant::Step;
+use super::dp_sgd::{DpSgd, Growth};
 use super::summaries::Cost;
 use super::{Budget, PrivacyError, Requirements, Terms, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
@@ -63,6 +64,9 @@ pub(super) struct Book {
 pub(super) struct Records {
     pub sampling_rate: f64,
     pub steps: u64,
+    /// Present if the clipping norm adapts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub growth: Option<Growth>,
 }
 
 /// What renaming a file preserves and copying it does not.
@@ -89,6 +93,11 @@ impl Book {
             .stop_at
             .unwrap_or(training.budget_tokens)
             .saturating_sub(manifest.origin.progress().tokens);
+        // A round counts each site's share of its tokens rounded down, so more of them are trained than counted.
+        let round = u64::from(training.batch) * u64::from(manifest.method.period()).max(1);
+        let most_sites = 2 * u64::from(manifest.required_members()) + 2;
+        let uncounted = (1..=most_sites.min(round)).map(|sites| round % sites).max().unwrap_or(0);
+        let tokens = tokens.saturating_add(tokens / (round - uncounted) * uncounted);
         // A site trains ahead while it waits for a certificate.
         let steps = tokens / u64::from(training.batch) + 3 * u64::from(manifest.largest_steps());
         let records = (unit == Unit::Record).then(|| Records {
@@ -101,6 +110,7 @@ impl Book {
             )
             .sampling_rate,
             steps: 0,
+            growth: budget.growth(manifest),
         });
         let (copied, assumed_spent) = (false, false);
         Book {
@@ -187,6 +197,11 @@ impl Ledger {
         self.book.records.map(|records| (records.sampling_rate, records.steps))
     }
 
+    pub(super) fn dp_sgd(&self) -> Option<DpSgd> {
+        let Records { sampling_rate, growth, .. } = self.book.records?;
+        Some(DpSgd { terms: self.book.terms, sampling_rate, steps: self.allowed, growth })
+    }
+
     /// The number of updates that may have left.
     pub(crate) fn released(&self) -> u64 {
         self.book.released
@@ -253,13 +268,20 @@ impl Ledger {
         self.save()
     }
 
-    /// Charges up to `wanted` steps of DP-SGD, durably. Returns how many.
-    pub(super) fn charge_steps(&mut self, wanted: usize) -> Result<usize, EngineFailure> {
+    /// Charges up to `wanted` steps of DP-SGD, durably, and stores the clipping norm's `growth` so far. Returns how many.
+    pub(super) fn charge_steps(
+        &mut self,
+        wanted: usize,
+        growth: Option<Growth>,
+    ) -> Result<usize, EngineFailure> {
         if let Some(reason) = self.refusal() {
             return Err(EngineFailure::Spent(reason));
         }
         let steps = (wanted as u64).min(self.allowed - self.book.spent());
-        self.book.records.iter_mut().for_each(|records| records.steps += steps);
+        self.book
+            .records
+            .iter_mut()
+            .for_each(|records| (records.steps, records.growth) = (records.steps + steps, growth));
         self.save().map(|()| steps as usize)
     }
 
@@ -303,6 +325,9 @@ impl std::fmt::Display for Ledger {
                 self.allowed
             )?,
         }
+        let growth = self.book.records.and_then(|records| records.growth);
+        let clip =
+            growth.map_or(clip.to_string(), |growth| format!("{:.1} (adaptive)", clip * growth.factor));
         write!(f, ", clipping norm {clip}, noise multiplier {noise}")
     }
 }

@@ -41,6 +41,8 @@ pub(crate) enum Logged {
     Update { stream: u16, ordinal: u32, bytes: u64, hash: Option<Hash>, noise: bool },
     /// Validation metrics for the other members.
     Metrics { loss: Option<f64>, accuracy: Option<f64> },
+    /// The display name for the other members.
+    Name { text: String },
     /// A peer that can fetch updates: a member or voter, or else one that showed an invitation.
     Recipient { key: PeerKey, member: bool },
 }

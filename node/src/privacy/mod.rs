@@ -8,9 +8,10 @@
 //! | `summaries` | `summaries.json`: what summaries of a table have cost before any session began |
 //! | `ledger` | `privacy.json`: how much of the budget is spent |
 //! | `promise` | gives a session's folder its budget, or carries one over from the session that it continues |
+//! | `stated` | keeps a data folder that has stated a budget from sending without one |
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
 //! | `log` | `audit.jsonl`: everything that left |
-//! | `site` | these three files while a session runs |
+//! | `site` | these three files while a session runs, and the ten-record rule for updates and metrics |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
@@ -22,6 +23,7 @@ pub(crate) mod log;
 mod promise;
 mod requirements;
 mod site;
+pub(crate) mod stated;
 pub(crate) mod statistics;
 pub(crate) mod summaries;
 #[cfg(test)]
@@ -34,7 +36,7 @@ pub(crate) use gate::Gate;
 pub(crate) use ledger::Ledger;
 pub(crate) use promise::promise;
 pub(crate) use requirements::{Requirements, rows_per_update};
-pub(crate) use site::Site;
+pub(crate) use site::{DatasetSize, Site};
 
 /// The files of a session's folder that must outlast the session.
 pub(crate) const RECORDS: [&str; 3] = [ledger::FILE, log::FILE, requirements::FILE];
@@ -89,6 +91,26 @@ pub enum PrivacyError {
         "this folder's summaries of the table (`driftless summarize`) have used up a budget of {0}; give a larger one"
     )]
     Summarized(f64),
+    /// Nothing is left of the budget's delta.
+    #[error(
+        "this folder's summaries of the table (`driftless summarize`) have used a delta of {0:.1e}; give a larger --privacy-delta"
+    )]
+    SummarizedDelta(f64),
+    /// One more summary would leave too little of the budget for training.
+    #[error(
+        "this folder has written {0} summaries of this table with noise, and another would take them past half of the budget. Send one \
+         of those; `driftless summarize --preview` tries options for free"
+    )]
+    TooManySummaries(usize),
+    /// The data folder has stated a budget, and this command has none.
+    #[error(
+        "this data folder has a privacy budget ({0}), and this command would send without noise, which cannot be undone. Give the budget \
+         again. If this is other data, or you do want no noise, add --no-privacy-budget"
+    )]
+    BudgetStated(String),
+    /// A file that has a budget would be sent to every peer.
+    #[error("{} has a privacy budget in this data folder, and this session would send it to every peer. Add --private, or else --no-privacy-budget", .0.display())]
+    SharedFile(PathBuf),
     /// The method's updates are not independent releases.
     #[error(
         "--privacy-budget does not work with this session's method, which uses error feedback or sends a value per sample. It \

@@ -87,6 +87,7 @@ fn affording(budget: Budget, summaries: Cost) -> Result<Budget, PrivacyError> {
     };
     match summaries == Cost::default() || (budget.delta() > 0.0 && is_left()) {
         true => Ok(budget),
+        false if budget.delta() <= 0.0 => Err(PrivacyError::SummarizedDelta(summaries.delta)),
         false => Err(PrivacyError::Summarized(budget.terms.budget)),
     }
 }
@@ -124,7 +125,11 @@ fn continued(
     if book.spent() > 0 && mechanism(budget) != mechanism(before) {
         return Err(PrivacyError::Begun(earlier.to_string()));
     }
-    let records = if book.spent() > 0 { book.records } else { Book::new(budget, manifest).records };
+    let mut records = if book.spent() > 0 { book.records } else { Book::new(budget, manifest).records };
+    // A norm that the user gives is fixed.
+    if let (Some(records), Some(earlier)) = (&mut records, book.records) {
+        records.growth = earlier.growth.filter(|_| typed.is_none_or(|typed| typed.is_clip_open));
+    }
     Ok(Book { terms: budget.terms, records, summaries, inherited: book.released, ..book.clone() })
 }
 

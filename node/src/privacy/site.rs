@@ -10,24 +10,39 @@ use driftless_protocol::agreed::membership::Noise;
 use driftless_protocol::session::ReleaseRule;
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use driftless_protocol::session::event::Recovered;
+use driftless_tables::MIN_RECORDS;
 
+use super::dp_sgd::{DpSgd, Growth};
 use super::log::{AuditLog, Logged};
 use super::{Ledger, PrivacyError, Requirements, Terms};
+use crate::store::validation::Metrics;
 use crate::store::{SessionFolder, StoreError};
 
 /// The privacy state of one running session. The default is that of a peer with public data and no budget.
 #[derive(Debug, Default)]
 pub(crate) struct Site {
     budget: Option<Terms>,
-    /// The sampling rate of DP-SGD, with record-level privacy.
-    sampling_rate: Option<f64>,
+    dp_sgd: Option<DpSgd>,
+    /// The value of `--require-rows`.
+    required_rows: u64,
     expected_keys: Option<Vec<PeerKey>>,
     shares_metrics: bool,
     records: Option<Mutex<Records>>,
 }
 
+/// The size of a site's dataset. A record is a row, or all rows of one group.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DatasetSize {
+    pub training_rows: u64,
+    pub training_records: u64,
+    /// The records that validation metrics are about.
+    pub validation_records: u64,
+}
+
 #[derive(Debug)]
 struct Records {
+    /// `None` until a trainer has told it, and for text, whose records are unknown.
+    size: Option<DatasetSize>,
     ledger: Option<Ledger>,
     log: AuditLog,
     height: Height,
@@ -47,7 +62,7 @@ impl Site {
         requirements.check(charter, creator)?;
         let ledger = Ledger::open(folder)?;
         let budget = ledger.as_ref().map(|ledger| ledger.book.terms);
-        let sampling_rate = ledger.as_ref().and_then(Ledger::sampling).map(|(rate, _)| rate);
+        let dp_sgd = ledger.as_ref().and_then(Ledger::dp_sgd);
         if let Some(ledger) = &ledger {
             ledger.budget().check_for(&charter.manifest)?;
             Requirements::note_budget(folder)?;
@@ -57,7 +72,8 @@ impl Site {
         let shares_metrics = is_private && budget.is_none() && charter.counts_rounds();
         let mut site = Site {
             budget,
-            sampling_rate,
+            dp_sgd,
+            required_rows: requirements.rows_per_update.unwrap_or(0),
             expected_keys: requirements.expected_keys(),
             shares_metrics,
             records: None,
@@ -66,7 +82,8 @@ impl Site {
             let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.height());
             let height = recovered.blocks.last().map_or(snapshot, |last| last.block.height);
             let log = AuditLog::open(folder, height, height == 0 && recovered.signed.is_empty())?;
-            site.records = Some(Mutex::new(Records { ledger, log, height, recipients: BTreeSet::new() }));
+            site.records =
+                Some(Mutex::new(Records { size: None, ledger, log, height, recipients: BTreeSet::new() }));
         }
         Ok(site)
     }
@@ -76,15 +93,65 @@ impl Site {
         self.budget
     }
 
-    /// The parameters and the sampling rate of DP-SGD, with record-level privacy.
-    pub(crate) fn dp_sgd(&self) -> Option<(Terms, f64)> {
-        self.budget.zip(self.sampling_rate)
+    /// DP-SGD as it was when the session started, with record-level privacy.
+    pub(super) fn dp_sgd(&self) -> Option<DpSgd> {
+        self.dp_sgd
+    }
+
+    /// Whether the site has record-level privacy.
+    pub(crate) fn protects_records(&self) -> bool {
+        self.dp_sgd.is_some()
+    }
+
+    /// Sets what the ten-record rule is applied to.
+    pub(crate) fn set_size(&self, size: DatasetSize) {
+        self.records().into_iter().for_each(|mut records| records.size = Some(size));
+    }
+
+    /// Why the dataset is too small for an update to leave, if it is. Noise protects any number of records.
+    pub(super) fn too_few(&self) -> Option<String> {
+        let DatasetSize { training_rows: rows, training_records: records, .. } = self.records()?.size?;
+        if rows < self.required_rows {
+            return Some(format!(
+                "this site trains on {rows} rows, fewer than --require-rows {}",
+                self.required_rows
+            ));
+        }
+        (records < MIN_RECORDS as u64 && self.budget.is_none()).then(|| {
+            format!("this site trains on {records} records, and an update from fewer than {MIN_RECORDS} needs --privacy-budget")
+        })
+    }
+
+    /// Logs and returns as much of some validation metrics as may leave. `rarest` is the number of rows of their rarest class.
+    pub(crate) fn release_metrics(
+        &self,
+        metrics: Metrics,
+        rarest: u64,
+    ) -> Result<Option<Metrics>, StoreError> {
+        if !self.shares_metrics() {
+            return Ok(None);
+        }
+        self.log(Logged::Metrics {
+            loss: Some(metrics.loss.into()),
+            accuracy: metrics.accuracy.map(f64::from),
+        })?;
+        // These two are means over the classes, so they show how each of a few cases was predicted.
+        Ok(Some(if rarest < MIN_RECORDS as u64 {
+            Metrics { balanced_accuracy: None, auc: None, ..metrics }
+        } else {
+            metrics
+        }))
+    }
+
+    /// Logs the display name. It may be sent once this has succeeded.
+    pub(crate) fn release_name(&self, text: &str) -> Result<(), StoreError> {
+        self.log(Logged::Name { text: text.into() })
     }
 
     /// What the other members are told of the budget.
     pub(crate) fn noise(&self) -> Option<Noise> {
         self.budget.map(|terms| Noise {
-            per_record: self.sampling_rate.is_some(),
+            per_record: self.protects_records(),
             epsilon: (terms.budget as f32).to_bits(),
         })
     }
@@ -96,7 +163,8 @@ impl Site {
 
     /// Whether validation metrics go to the other members.
     pub(crate) fn shares_metrics(&self) -> bool {
-        self.shares_metrics
+        let size = self.records().and_then(|records| records.size);
+        self.shares_metrics && size.is_none_or(|size| size.validation_records >= MIN_RECORDS as u64)
     }
 
     /// Among which members the session may release updates.
@@ -143,14 +211,14 @@ impl Site {
     }
 
     /// Charges up to `wanted` steps of DP-SGD, and returns how many.
-    pub(super) fn charge_steps(&self, wanted: usize) -> Result<usize, EngineFailure> {
+    pub(super) fn charge_steps(&self, wanted: usize, growth: Option<Growth>) -> Result<usize, EngineFailure> {
         self.records()
-            .and_then(|mut records| records.ledger.as_mut().map(|ledger| ledger.charge_steps(wanted)))
+            .and_then(|mut records| records.ledger.as_mut().map(|ledger| ledger.charge_steps(wanted, growth)))
             .unwrap_or(Ok(0))
     }
 
     /// Appends to the audit log, durably.
-    pub(crate) fn log(&self, what: Logged) -> Result<(), StoreError> {
+    pub(super) fn log(&self, what: Logged) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
         let height = records.height;
         records.log.append(height, what)

@@ -2,7 +2,8 @@
 //!
 //! No bounds on the values are known, so a column's centre is its median and its scale is the upper quartile of the distances to that.
 //! Both are chosen from fixed grids by the exponential mechanism, which costs epsilon^2 / 8 of zero-concentrated differential
-//! privacy (Cesar and Rogers 2021, arXiv 2004.07223). A category stays listed if its count with Gaussian noise passes a threshold.
+//! privacy (Cesar and Rogers 2021, arXiv 2004.07223). A category or a numeric column stays listed if its count with Gaussian noise
+//! passes a threshold.
 
 use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use rand::distr::weighted::WeightedIndex;
@@ -19,6 +20,10 @@ pub(crate) const DELTA_SHARE: f64 = 0.1;
 const TESTED: f64 = 10.0;
 /// How much less likely than the median a value outside all rows should be, in nats.
 const MARGIN: f64 = 20.0;
+/// With a smaller margin than this, a column's centre and scale would be hardly better than a guess.
+const MIN_MARGIN: f64 = 6.0;
+/// The share of a numeric column's cost that is for the number of its values.
+const COUNT_SHARE: f64 = 0.2;
 /// The least and the most of a budget that the statistics take.
 const SHARES: (f64, f64) = (0.03, 0.3);
 
@@ -30,7 +35,7 @@ pub(crate) struct Noised {
     pub share: f64,
     /// Whether the statistics may be far off, because the rows are too few.
     pub is_rough: bool,
-    /// The columns that lost all their categories.
+    /// The columns that lost all their categories, or have too few values.
     pub removed: Vec<String>,
 }
 
@@ -42,7 +47,16 @@ pub(crate) fn add_noise(
     rows: usize,
     terms: Terms,
 ) -> Result<Noised, String> {
-    let mut random = secret_random()?;
+    add_noise_from(secret_random()?, schema, values, rows, terms)
+}
+
+fn add_noise_from(
+    mut random: StdRng,
+    schema: &mut Schema,
+    values: &[Vec<f32>],
+    rows: usize,
+    terms: Terms,
+) -> Result<Noised, String> {
     let is_regression = matches!(schema.label.holds, Target::Value(_));
     let columns = (schema.columns.iter().filter(|column| column.holds.inputs() > 0).count()
         + usize::from(is_regression)) as f64;
@@ -56,15 +70,20 @@ pub(crate) fn add_noise(
     let wanted = columns * (MARGIN / rows as f64).powi(2) / whole;
     let share = wanted.clamp(SHARES.0, SHARES.1);
     let rho = share * whole / columns;
-    // Two quantiles share a column's rho.
-    let epsilon = (4.0 * rho).sqrt();
+    // Two quantiles share the rest of a column's rho.
+    let (epsilon, count_sigma) =
+        ((4.0 * (1.0 - COUNT_SHARE) * rho).sqrt(), (0.5 / (COUNT_SHARE * rho)).sqrt());
+    // A column without gaps stays, however small the table is.
+    let fewest = (2.0 * MIN_MARGIN / epsilon).min(rows as f64 - 5.0 * count_sigma);
     let sigma = (0.5 / rho).sqrt();
     let threshold = TESTED + sigma * (2.0 * (columns / (terms.delta * DELTA_SHARE)).ln()).sqrt();
-    let centres = centres();
+    let (centres, mut removed) = (centres(), Vec::new());
     for (column, values) in schema.columns.iter_mut().zip(values) {
-        match &mut column.holds {
+        let is_kept = match &mut column.holds {
             Kind::Number(scale) | Kind::Date(scale) => {
-                *scale = private_scale(values, &centres, epsilon, &mut random)?
+                *scale = private_scale(values, &centres, epsilon, &mut random)?;
+                let normal: f64 = StandardNormal.sample(&mut random);
+                values.len() as f64 + count_sigma * normal >= fewest
             }
             Kind::Category(names) => {
                 let mut counts = vec![0.0; names.len()];
@@ -75,22 +94,18 @@ pub(crate) fn add_noise(
                 });
                 names.retain(|name| passes.next() == Some(true) && name != Schema::OTHER);
                 names.push(Schema::OTHER.into());
+                names.len() > 1
             }
             Kind::Binned(_) => return Err("the edges of bins cannot be given noise".into()),
-            Kind::Group | Kind::Ignored => {}
+            Kind::Group | Kind::Ignored => true,
+        };
+        if !is_kept {
+            column.holds = Kind::Ignored;
+            removed.push(column.name.clone());
         }
     }
     if let (Target::Value(scale), Some(values)) = (&mut schema.label.holds, values.last()) {
         *scale = private_scale(values, &centres, epsilon, &mut random)?;
-    }
-    let mut removed = Vec::new();
-    for column in schema
-        .columns
-        .iter_mut()
-        .filter(|column| matches!(&column.holds, Kind::Category(names) if names.len() == 1))
-    {
-        column.holds = Kind::Ignored;
-        removed.push(column.name.clone());
     }
     Ok(Noised { cost: share * whole, share, is_rough: wanted > 3.0 * SHARES.1, removed })
 }
@@ -161,6 +176,7 @@ fn quantile(
 
 #[cfg(test)]
 mod tests {
+    use driftless_protocol::agreed::manifest::{Column, Gaps, Label};
     use rand::SeedableRng;
 
     use super::*;
@@ -182,6 +198,24 @@ mod tests {
         assert!(exact.count() >= 85);
         let two_values = scale(|at| f32::from(at % 2 * 2));
         assert!((0.8..=2.5).contains(&two_values.spread), "{two_values:?}");
+    }
+
+    #[test]
+    fn a_column_of_twenty_values_in_two_thousand_rows_gets_no_scale() {
+        let column = |at: usize| Column {
+            name: at.to_string(),
+            holds: Kind::Number(Scale { middle: 0.0, spread: 1.0 }),
+        };
+        let label = Label { name: "y".into(), holds: Target::Classes(vec!["a".into(), "b".into()]) };
+        let schema =
+            Schema { label, gaps: Gaps::Filled, columns: (0..4).map(column).collect(), balanced: false };
+        let values = [2000_u16, 20, 400, 2000].map(|count| (0..count).map(f32::from).collect());
+        let terms = Terms { noise: 1.0, clip: 1.0, budget: 8.0, delta: 1e-5 };
+        for seed in 0..10 {
+            let noised =
+                add_noise_from(StdRng::seed_from_u64(seed), &mut schema.clone(), &values, 2000, terms);
+            assert_eq!(noised.unwrap().removed, ["1"]);
+        }
     }
 
     /// With an epsilon of 1, one more value may change the odds of two outcomes by a factor of e at most.

@@ -4,6 +4,7 @@
 pub(crate) mod admissions;
 #[allow(unreachable_pub)]
 pub mod driver;
+pub(crate) mod left_out;
 pub mod node;
 #[doc(hidden)]
 pub mod slow_line;

@@ -3,7 +3,9 @@
 
 mod expected;
 
-use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Extensions, Manifest, Preset, TimedRounds};
+use driftless_protocol::agreed::manifest::{
+    Admission, EXTENSIBLE_RULES, Extensions, Manifest, Pacing, Preset, TimedRounds,
+};
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
@@ -106,6 +108,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         extend(&mut draft, |extensions| extensions.full_work = applies);
         tuning::scale_with_peers(&mut draft, &requested.overrides);
     }
+    wait_for_sites(&mut draft, requested);
     let mut settings = match requested.is_for_crowd(is_private) {
         true => for_crowd(draft, requested),
         false => from_presets(draft, requested),
@@ -114,6 +117,22 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
     manifest.max_lag = manifest.usual_max_lag();
     settings
+}
+
+/// Makes every round of invited sites with their own data wait for all that are connected, up to the longest deadline. They all take
+/// the same steps, since a faster site would otherwise pull the model towards its data. [`decide`] includes this.
+#[doc(hidden)]
+pub fn wait_for_sites(draft: &mut Manifest, requested: &Requested) {
+    let has_rounds =
+        !draft.method.is_asynchronous() && !draft.method.is_lockstep() && draft.pacing == Pacing::Uniform;
+    if draft.data.is_private()
+        && draft.admission != Admission::Open
+        && has_rounds
+        && requested.has_newest_rules()
+    {
+        draft.deadline.minimum = draft.deadline.maximum;
+        draft.method.set_strict();
+    }
 }
 
 impl Requested {
@@ -150,7 +169,11 @@ impl Requested {
 
     /// Whether the session may have the defaults for a shared dataset, which need extensions.
     fn may_extend(&self, is_private: bool) -> bool {
-        !is_private && !self.adds_noise && self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+        !is_private && !self.adds_noise && self.has_newest_rules()
+    }
+
+    fn has_newest_rules(&self) -> bool {
+        self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
     }
 
     /// Whether the planner chooses the method's settings and the inner optimizer's together.

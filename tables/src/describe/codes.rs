@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::disclosure::MIN_RECORDS;
 use crate::encode::group_of;
 use crate::error::TableError;
 use crate::marks::Mark;
@@ -12,8 +13,6 @@ use crate::sheet::Sheet;
 const KEPT: usize = 1 << 16;
 /// The longest value that a schema can list.
 const MAX_BYTES: usize = 255;
-/// In a private session, a value of fewer rows or groups than this is not listed.
-pub(super) const RARE: usize = 10;
 
 /// The values of one column.
 #[derive(Debug, Default)]
@@ -28,7 +27,7 @@ pub(super) struct Codes {
 pub(super) struct Code {
     pub rows: u64,
     spellings: BTreeMap<String, u64>,
-    /// Up to `RARE` of the groups that have it, each as its hash, or as the row's number if there is none.
+    /// Up to `MIN_RECORDS` of the groups that have it, each as its hash, or as the row's number if there is none.
     groups: Vec<u64>,
 }
 
@@ -39,7 +38,7 @@ impl Code {
     }
 
     pub(super) fn is_rare(&self) -> bool {
-        self.groups.len() < RARE
+        self.groups.len() < MIN_RECORDS
     }
 }
 
@@ -89,8 +88,9 @@ pub(super) fn count(
         let (positions, marks) = (same_columns(&sheets[0], sheet)?, Mark::all(sheet)?);
         sheet.rows::<TableError>(&mut |_, cells| {
             row += 1;
+            // The rows without a group may all be of one subject.
             let group =
-                group.and_then(|at| group_of(&cells[positions[at]], marks[positions[at]])).unwrap_or(row);
+                group.map_or(row, |at| group_of(&cells[positions[at]], marks[positions[at]]).unwrap_or(0));
             for (codes, (at, has_words)) in all.iter_mut().zip(columns) {
                 let (cell, mark) = (&cells[positions[*at]], marks[positions[*at]]);
                 if !(cell.is_missing() || (cell.is_blank() && !has_words)) {

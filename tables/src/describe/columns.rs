@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 
 use driftless_protocol::agreed::manifest::{Kind, Schema};
 
-use super::codes::{self, Code, Codes, RARE};
+use super::codes::{self, Code, Codes};
 use super::{Table, names};
+use crate::disclosure::MIN_RECORDS;
 use crate::error::{CellError, TableError};
 use crate::sheet::Sheet;
 
@@ -74,7 +75,7 @@ impl Table<'_> {
     }
 
     fn numbers(&self, at: usize) -> Verdict {
-        Verdict::keep(Kind::Number(self.scale_by(self.options.scaling, &self.columns[at].numbers)))
+        Verdict::keep(Kind::Number(self.scale_by(self.options.scaling, &self.moments[at])))
     }
 
     fn survey(&self, at: usize) -> Result<Survey, TableError> {
@@ -104,7 +105,7 @@ impl Table<'_> {
                 }
             }
             false if dates == column.filled && !is_numeric => {
-                Verdict::keep(Kind::Date(self.scale(&column.dates)))
+                Verdict::keep(Kind::Date(self.scale(&self.moments[at])))
             }
             false if !is_numeric && (numbers + dates == 0 || self.mixes_codes(at)) => {
                 return Ok(Survey::Categories);
@@ -196,7 +197,7 @@ impl Table<'_> {
         }
         let are_few = codes.distinct() <= FEW && (is_named || 2 * codes.distinct() as u64 <= codes.rows);
         let (fewest, is_listed): (u64, fn(&Code) -> bool) = match self.choices.private {
-            true => (RARE as u64, |code| !code.is_rare()),
+            true => (MIN_RECORDS as u64, |code| !code.is_rare()),
             false if are_few => (1, |_| true),
             false => (FREQUENT, |code| code.rows >= FREQUENT),
         };

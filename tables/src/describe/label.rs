@@ -126,7 +126,7 @@ impl Table<'_> {
                 None if self.options.outputs.is_none_or(|outputs| outputs == 1)
                     && column.numbers.count > 0 =>
                 {
-                    Ok(Target::Value(self.scale(&column.numbers)))
+                    Ok(Target::Value(self.scale(&self.moments[at])))
                 }
                 None => Err(file(format!(
                     "the label {name} does not hold classes: choose another column with --label, or use a \

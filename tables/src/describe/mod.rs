@@ -10,12 +10,12 @@ use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
 
+use crate::disclosure::MIN_RECORDS;
 use crate::error::{CellError, TableError};
 use crate::matching::named;
 use crate::reading::{Dialect, Reading};
 use crate::sheet::Sheet;
 use crate::survey::{self, Moments, survey};
-use codes::RARE;
 pub(crate) use columns::LISTED;
 use columns::Verdict;
 
@@ -116,18 +116,26 @@ pub fn describe_as(
     let (rows, columns) = survey(&sheets, &roles.unsurveyed())?;
     let fills = choices.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
     let options = &Wishes { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
-    let table = Table { sheet: first, rows, columns: &columns, options, choices, roles: &roles };
+    let moments = match choices.private {
+        true => rare::disclosed_moments(&sheets, &columns, roles.group)?,
+        false => columns
+            .iter()
+            .map(|column| if column.numbers.count > 0 { column.numbers } else { column.dates })
+            .collect(),
+    };
+    let table =
+        Table { sheet: first, rows, columns: &columns, moments: &moments, options, choices, roles: &roles };
     let at = table.label()?;
     let mut label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
     let (mut described, mut left_out, mut advice) = (Vec::new(), Vec::new(), Vec::new());
     advice.extend(table.hide_rare_classes(&sheets, at, &mut label.holds)?);
     advice.extend(names::survival_warning(first.names(), at));
-    let sparse = table.sparse_columns(&sheets)?;
+    let is_sparse = |at: usize| choices.private && moments[at].count == 0;
     let too_few = format!(
-        "it has values in fewer than {RARE} {}, which its mean would disclose; --schema can describe it",
+        "it has values in fewer than {MIN_RECORDS} {}, which its mean would disclose; --schema can describe it",
         table.unit()
     );
-    if sparse[at] && matches!(label.holds, Target::Value(_)) {
+    if is_sparse(at) && matches!(label.holds, Target::Value(_)) {
         return Err(TableError::file(
             first.path(),
             format!("the label {} cannot be used: {too_few}", label.name),
@@ -141,7 +149,7 @@ pub fn describe_as(
             continue;
         }
         match holds.and_then(|holds| {
-            if sparse[position] && holds.scale().is_some() { Err(too_few.clone()) } else { Ok(holds) }
+            if is_sparse(position) && holds.scale().is_some() { Err(too_few.clone()) } else { Ok(holds) }
         }) {
             Ok(holds) => {
                 table.check_missing_values(position, &holds)?;
@@ -233,6 +241,8 @@ struct Table<'a> {
     sheet: &'a Sheet,
     rows: u64,
     columns: &'a [survey::Column],
+    /// The only source of the columns' scales.
+    moments: &'a [Moments],
     options: &'a Wishes,
     choices: &'a Choices,
     roles: &'a Roles,

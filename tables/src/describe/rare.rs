@@ -1,48 +1,59 @@
 //! The ten-row rule for what is not a category: a private schema shows no statistic and no class of fewer rows or groups.
 
+use std::collections::HashMap;
+
 use driftless_protocol::agreed::manifest::{Schema, Target};
 
-use super::Table;
-use super::codes::{self, RARE};
+use super::{Table, codes};
 use crate::categories::Categories;
 use crate::cell::Cell;
+use crate::disclosure::{MIN_RECORDS, without_outliers};
 use crate::encode::group_of;
 use crate::error::{TableError, count};
 use crate::marks::Mark;
 use crate::matching::same_columns;
 use crate::sheet::Sheet;
+use crate::survey::{Column, Moments};
+
+/// For each of the surveyed `columns`, the sums over those of its numbers or dates that a private schema may depend on.
+pub(super) fn disclosed_moments(
+    sheets: &[Sheet],
+    columns: &[Column],
+    group: Option<usize>,
+) -> Result<Vec<Moments>, TableError> {
+    let (mut values, mut records, mut row) = (vec![Vec::new(); columns.len()], HashMap::new(), 0);
+    for sheet in sheets {
+        let (positions, marks) = (same_columns(&sheets[0], sheet)?, Mark::all(sheet)?);
+        sheet.rows::<TableError>(&mut |_, cells| {
+            row += 1;
+            // The rows without a group may all be of one subject.
+            let record = group.map_or(row, |at| {
+                *records.entry(group_of(&cells[positions[at]], marks[positions[at]])).or_insert(row)
+            });
+            for ((values, column), at) in values.iter_mut().zip(columns).zip(&positions) {
+                let value = match (column.numbers.count, column.dates.count) {
+                    (1.., _) => marks[*at].number(&cells[*at], ""),
+                    (_, 1..) => marks[*at].date(&cells[*at], ""),
+                    _ => continue,
+                };
+                // The survey has reported any invalid cell.
+                values.extend(value.ok().flatten().map(|value| (record, value)));
+            }
+            Ok(())
+        })?;
+    }
+    let moments = |values: Vec<(u32, f32)>| {
+        let mut moments = Moments::default();
+        without_outliers(&values).into_iter().for_each(|value| moments.add(value));
+        moments
+    };
+    Ok(values.into_iter().map(moments).collect())
+}
 
 impl Table<'_> {
     /// What the rule counts.
     pub(super) fn unit(&self) -> &'static str {
         if self.choices.private && self.roles.group.is_some() { "groups" } else { "rows" }
-    }
-
-    /// For each column, whether too few rows or groups have a value for its statistics to be shown.
-    pub(super) fn sparse_columns(&self, sheets: &[Sheet]) -> Result<Vec<bool>, TableError> {
-        let Some(group) = self.roles.group.filter(|_| self.choices.private) else {
-            return Ok(self
-                .columns
-                .iter()
-                .map(|column| self.choices.private && column.filled < RARE as u64)
-                .collect());
-        };
-        let (mut holders, mut row) = (vec![Vec::new(); self.columns.len()], 0);
-        for sheet in sheets {
-            let (positions, marks) = (same_columns(self.sheet, sheet)?, Mark::all(sheet)?);
-            sheet.rows::<TableError>(&mut |_, cells| {
-                row += 1;
-                let group = group_of(&cells[positions[group]], marks[positions[group]]).unwrap_or(row);
-                for (groups, at) in holders.iter_mut().zip(&positions) {
-                    groups.extend(
-                        (groups.len() < RARE && !cells[*at].is_blank() && !groups.contains(&group))
-                            .then_some(group),
-                    );
-                }
-                Ok(())
-            })?;
-        }
-        Ok(holders.iter().map(|groups| groups.len() < RARE).collect())
     }
 
     /// Merges the label's rare classes into `(other)`, unless the user has named them. Returns a note if there are any.
@@ -73,7 +84,7 @@ impl Table<'_> {
             return Ok(None);
         }
         let text = format!(
-            "fewer than {RARE} {} have {} of {}, which is therefore not named; --classes NAME... names a class",
+            "fewer than {MIN_RECORDS} {} have {} of {}, which is therefore not named; --classes NAME... names a class",
             self.unit(),
             count((before - classes.len()) as u64, "value"),
             self.sheet.names()[at]

@@ -5,15 +5,21 @@
 //! shape (N, 1). A classifier's outputs are `class` and `probabilities`, and a regression's is `value`.
 
 mod format;
+mod spellings;
+
+use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use prost::Message;
 
 use crate::encode::LIMIT;
+use crate::reading::Reading;
+use crate::spelling::key;
 use format::{
     Attribute, Dimension, Entry, FLOAT, Graph, INT64, Model, Node, OperatorSet, STRING, Tensor, TensorKind,
     TensorShape, Value,
 };
+use spellings::Spellings;
 
 /// The operator set of ONNX 1.12, which all recent runtimes support.
 const OPERATORS: i64 = 17;
@@ -66,7 +72,19 @@ pub fn onnx_with(
     class_shares: Option<&[f32]>,
     about: &[(&str, String)],
 ) -> Vec<u8> {
-    let mut writer = Writer { schema, graph: Graph::default(), names: 0 };
+    onnx_as(schema, &Reading::default(), layers, class_shares, about)
+}
+
+/// Like [`onnx_with`]. The model also takes the values that a site maps to the session's.
+#[must_use]
+pub fn onnx_as(
+    schema: &Schema,
+    reading: &Reading,
+    layers: &[Layer],
+    class_shares: Option<&[f32]>,
+    about: &[(&str, String)],
+) -> Vec<u8> {
+    let mut writer = Writer { schema, reading, graph: Graph::default(), names: 0 };
     let parts: Vec<String> =
         schema.columns.iter().filter_map(|column| writer.column(&column.name, &column.holds)).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -100,6 +118,7 @@ pub fn output_name(schema: &Schema, name: &str) -> String {
 
 struct Writer<'s> {
     schema: &'s Schema,
+    reading: &'s Reading,
     graph: Graph,
     names: usize,
 }
@@ -110,6 +129,10 @@ fn int(name: &str, i: i64) -> Attribute {
 
 fn ints(name: &str, ints: &[i64]) -> Attribute {
     Attribute { name: name.into(), ints: ints.into(), kind: 7, ..Attribute::default() }
+}
+
+fn string(name: &str, text: &str) -> Attribute {
+    Attribute { name: name.into(), s: text.into(), kind: 3, ..Attribute::default() }
 }
 
 fn strings(name: &str, strings: &[String]) -> Attribute {
@@ -177,42 +200,77 @@ impl Writer<'_> {
         self.node("Where", &[&missing, &zero, &last], Vec::new())
     }
 
+    /// Replaces the numbers that a site maps to others, or to a missing value.
+    fn mapped_numbers(&mut self, input: &str, mapped: &[(&str, &str)]) -> String {
+        let mut last = input.to_owned();
+        for (own, value) in mapped
+            .iter()
+            .filter_map(|(own, value)| Some((own.parse().ok()?, value.parse().unwrap_or(f32::NAN))))
+        {
+            let [own, value] = [own, value].map(|number| self.floats(&[], vec![number]));
+            let is_own = self.node("Equal", &[input, &own], Vec::new());
+            last = self.node("Where", &[&is_own, &value, &last], Vec::new());
+        }
+        last
+    }
+
+    fn look_up(&mut self, input: &str, table: BTreeMap<String, f32>, default: f32) -> String {
+        let (keys, floats): (Vec<String>, Vec<f32>) = table.into_iter().unzip();
+        let default = Attribute { name: "default_float".into(), f: default, kind: 1, ..Attribute::default() };
+        let values = Attribute { name: "values_floats".into(), floats, kind: 6, ..Attribute::default() };
+        let output = self.name();
+        self.add(
+            "LabelEncoder",
+            LEARNING,
+            &[input],
+            vec![strings("keys_strings", &keys), values, default],
+            output.clone(),
+        );
+        output
+    }
+
+    fn reshaped(&mut self, input: &str, int64_data: Vec<i64>) -> String {
+        let (name, dims) = (self.name(), vec![int64_data.len() as i64]);
+        self.graph.initializer.push(Tensor {
+            dims,
+            data_type: INT64,
+            int64_data,
+            name: name.clone(),
+            ..Tensor::default()
+        });
+        self.node("Reshape", &[input, &name], Vec::new())
+    }
+
+    /// The index of each row's category.
+    fn category(&mut self, input: &str, Spellings { exact, lowered, unlisted }: Spellings) -> String {
+        // The default locale is not installed everywhere.
+        let (flat, options) = (
+            self.reshaped(input, vec![-1]),
+            vec![string("case_change_action", "LOWER"), string("locale", "C")],
+        );
+        let lower = self.node("StringNormalizer", &[&flat], options);
+        let lower = self.reshaped(&lower, vec![-1, 1]);
+        let (exact, lowered) =
+            (self.look_up(input, exact, f32::NAN), self.look_up(&lower, lowered, unlisted));
+        let is_unknown = self.node("IsNaN", &[&exact], Vec::new());
+        self.node("Where", &[&is_unknown, &lowered, &exact], Vec::new())
+    }
+
     /// A column's input, as the model takes it, if it is one.
     fn column(&mut self, name: &str, kind: &Kind) -> Option<String> {
+        let mapped = self.reading.mapped_values().filter(|[column, ..]| key(column) == key(name));
+        let mapped: Vec<(&str, &str)> = mapped.map(|[_, own, value]| (own, value)).collect();
         let words = match kind {
             Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) => {
                 self.graph.input.push(value(name, FLOAT, &[None, Some(1)]));
-                return Some(self.scaled(name, kind));
+                let numbers = self.mapped_numbers(name, &mapped);
+                return Some(self.scaled(&numbers, kind));
             }
             Kind::Category(words) => words,
             Kind::Group | Kind::Ignored => return None,
         };
         self.graph.input.push(value(name, STRING, &[None, Some(1)]));
-        // Include the other spellings of each category, where they are unambiguous.
-        let mut keys: Vec<(String, f32)> =
-            words.iter().cloned().zip((0..).map(|position: u16| f32::from(position))).collect();
-        for (word, position) in keys.clone() {
-            for other in [word.to_lowercase(), word.to_uppercase()] {
-                if !keys.iter().any(|(known, _)| *known == other) {
-                    keys.push((other, position));
-                }
-            }
-        }
-        // An empty string is a missing value.
-        keys.push((String::new(), -1.0));
-        let (keys, positions): (Vec<String>, Vec<f32>) = keys.into_iter().unzip();
-        let unlisted = words.iter().position(|word| word == Schema::OTHER).map_or(-1.0, |other| other as f32);
-        let none = Attribute { name: "default_float".into(), f: unlisted, kind: 1, ..Attribute::default() };
-        let positions =
-            Attribute { name: "values_floats".into(), floats: positions, kind: 6, ..Attribute::default() };
-        let position = self.name();
-        self.add(
-            "LabelEncoder",
-            LEARNING,
-            &[name],
-            vec![strings("keys_strings", &keys), positions, none],
-            position.clone(),
-        );
+        let position = self.category(name, Spellings::of(words, &mapped, self.reading.dialect));
         let all = self.floats(&[1, words.len()], (0..words.len()).map(|position| position as f32).collect());
         let same = self.node("Equal", &[&position, &all], Vec::new());
         Some(self.node("Cast", &[&same], vec![int("to", FLOAT.into())]))
@@ -227,17 +285,7 @@ impl Writer<'_> {
             }
             Layer::Relu => self.node("Relu", &[input], Vec::new()),
             Layer::Image { channels, side } => {
-                let name = self.name();
-                let int64_data = vec![-1, *channels as i64, *side as i64, *side as i64];
-                let shape = Tensor {
-                    dims: vec![4],
-                    data_type: INT64,
-                    int64_data,
-                    name: name.clone(),
-                    ..Tensor::default()
-                };
-                self.graph.initializer.push(shape);
-                self.node("Reshape", &[input, &name], Vec::new())
+                self.reshaped(input, vec![-1, *channels as i64, *side as i64, *side as i64])
             }
             Layer::Convolution { weight, bias } => {
                 let inputs = weight.len() / (9 * bias.len().max(1));

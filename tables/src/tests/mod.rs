@@ -2,6 +2,7 @@
 
 mod columns;
 mod dialects;
+mod disclosure;
 mod forms;
 mod garbage;
 mod oversized;

@@ -91,3 +91,26 @@ fn bins_are_ramps_beside_the_standardized_value_and_zero_if_it_is_missing() {
     // The ramps run from -1 to 1, and their offsets are -0.5 and 0.5.
     assert_eq!(rows.features, [-4.0, -1.5, -0.5, -2.0, -0.5, -0.5, 2.0, 0.5, 1.0, 0.0, 0.0, 0.0]);
 }
+
+#[test]
+fn mapped_values_are_read_as_the_sessions_and_later_files_inherit_that() {
+    let table = |header, rows: [&str; 2]| lines(header, 40, |at| rows[at % 2].into());
+    let agreed = table("sex,label", ["male,no", "female,yes"]);
+    let schema = infer(&agreed, &private()).unwrap().0.schema;
+    let mut training = Reading { renamed: [("gender".into(), "sex".into())].into(), ..Reading::default() };
+    for [column, own, value] in
+        [["gender", "M", "male"], ["sex", "F", "female"], ["label", "0", "no"], ["label", "1", "yes"]]
+    {
+        training.map_value(column, own, value);
+    }
+    let (folder, expected) = (Folder::new(), encode(&agreed, &schema).unwrap().0);
+    for (header, rows) in [("gender,label", ["m,0", "F,1.0"]), ("sex,label", ["male,no", "f,1"])] {
+        let mut later = Reading::default();
+        later.inherit(&training, &header.split(',').map(String::from).collect::<Vec<_>>());
+        assert_eq!(read_as(&[folder.file("b.csv", table(header, rows))], &schema, &later).unwrap(), expected);
+    }
+    training.map_value("smoker", "Y", "yes");
+    let error = read_as(&[folder.file("b.csv", table("gender,label", ["M,0", "F,1"]))], &schema, &training)
+        .unwrap_err();
+    assert!(error.to_string().contains("no column \"smoker\" for --map"), "{error}");
+}

@@ -2,18 +2,9 @@
 
 use std::process::Command;
 
-use driftless_protocol::Hash;
 use driftless_tests::peers::program::{self, Outcome, Running, text};
 
-use super::{NODE, Site, accuracy, assert_refused, await_phrase, labs};
-
-const BUDGET: &str = "--privacy-budget 8 --privacy-unit record";
-
-/// Numbers that are uniform in 0 to 1.
-fn drawn(seed: u64) -> [f64; 16] {
-    let bytes = Hash::of(&seed.to_le_bytes()).0;
-    std::array::from_fn(|at| f64::from(u16::from_le_bytes([bytes[2 * at], bytes[2 * at + 1]])) / 65536.0)
-}
+use super::{BUDGET, NODE, Site, accuracy, assert_refused, await_phrase, drawn, labs};
 
 /// Patients who are readmitted if they were ventilated, which has this `chance`, or are between 45 and 60 years old.
 fn ward(id: &str, patients: std::ops::Range<u64>, chance: f64) -> String {
@@ -34,12 +25,6 @@ fn risks(rows: std::ops::Range<u64>) -> String {
         format!("{},{}\n", cells.join(","), if is_ill { "ill" } else { "well" })
     };
     std::iter::once("p,q,r,s,t,u,v,w,outcome\n".to_owned()).chain(rows.map(row)).collect()
-}
-
-impl Site {
-    fn file(&self, name: &str) -> String {
-        text(&self.folder.path().join(name)).to_owned()
-    }
 }
 
 #[test]

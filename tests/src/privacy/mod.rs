@@ -4,7 +4,11 @@ mod budget;
 mod consortium;
 mod creating;
 mod joining;
+mod leaks;
+mod predictions;
 mod records;
+mod summaries;
+mod unequal_sites;
 mod validation;
 
 use std::path::PathBuf;
@@ -16,6 +20,14 @@ use tempfile::TempDir;
 use crate::sites::patients;
 
 const NODE: [&str; 4] = ["--listen", "127.0.0.1:0", "--threads", "1"];
+
+const BUDGET: &str = "--privacy-budget 8 --privacy-unit record";
+
+/// Numbers that are uniform in 0 to 1.
+fn drawn(seed: u64) -> [f64; 16] {
+    let bytes = driftless_protocol::Hash::of(&seed.to_le_bytes()).0;
+    std::array::from_fn(|at| f64::from(u16::from_le_bytes([bytes[2 * at], bytes[2 * at + 1]])) / 65536.0)
+}
 
 /// A data folder and a small table.
 struct Site {
@@ -70,6 +82,28 @@ impl Site {
     fn last_line(&self, command: &str) -> Value {
         let printed = self.run(&format!("{command} --json")).done();
         serde_json::from_str(printed.lines().last().unwrap()).unwrap()
+    }
+
+    fn file(&self, name: &str) -> String {
+        text(&self.folder.path().join(name)).to_owned()
+    }
+
+    /// Trains the session `ward` to its end, with these sites. All get the `flags`.
+    fn train_with(&self, others: &[&Site], settings: &str, flags: &str) {
+        let (creator, invitation) =
+            self.create(&format!("--min-sites {} {settings} {flags}", others.len() + 1));
+        let joiners: Vec<Running> = others
+            .iter()
+            .map(|site| site.start(&format!("join {invitation} --data TABLE {flags}")))
+            .collect();
+        joiners.into_iter().chain([creator]).for_each(|mut node| assert_eq!(node.wait(), Some(0)));
+    }
+
+    /// The counted updates of each round of `ward`.
+    fn rounds(&self) -> Vec<Vec<Value>> {
+        let history = self.run("history ward --json").done();
+        let blocks = history.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        blocks.filter_map(|block| block["closed"][0]["counted"].as_array().cloned()).collect()
     }
 
     fn key(&self) -> String {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_compute::{Batch, Corpus, Data, evaluate};
 use driftless_protocol::agreed::state::State;
+use driftless_tables::{Reading, Sheet};
 use serde_json::json;
 
 use super::StateArgument;
@@ -72,7 +73,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {
         return Err(CommandError::Usage(
-            "--sheet, --missing and --rename apply to the tables given with --data".into(),
+            "--sheet, --missing, --rename and --map apply to the tables given with --data".into(),
         ));
     }
     if !options.data.is_empty() {
@@ -183,7 +184,14 @@ pub(crate) fn reader_of(
     needs_label: bool,
     output: Output,
 ) -> Result<TableReader, CommandError> {
-    let reader = TableReader::new(&offline.charter.manifest, settings).ok_or_else(no_schema)?;
+    let trained = TableSettings::read(&offline.folder)?;
+    let settings = TableSettings { missing: settings.missing.or(trained.missing), ..settings.clone() };
+    let mut reader = TableReader::new(&offline.charter.manifest, &settings).ok_or_else(no_schema)?;
+    if let Some(first) = files.first().filter(|_| !trained.renamed.is_empty() || !trained.mapped.is_empty()) {
+        let as_written =
+            Sheet::open_as(first, &Reading { renamed: Default::default(), ..reader.reading.clone() })?;
+        reader.reading.inherit(&trained.reading(), as_written.names());
+    }
     let profile = reader.profile(files, needs_label)?;
     [profile.notes(), profile.warnings()].concat().iter().for_each(|line| output.note(line));
     Ok(reader)

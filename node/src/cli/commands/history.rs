@@ -92,8 +92,10 @@ struct Contribution {
     steps: u32,
     /// Tokens claimed.
     tokens: u64,
-    /// Its aggregation weight, in tokens.
+    /// Its counted tokens.
     weight: Option<u64>,
+    /// Its weight in the mean, which for a site is its number of rows.
+    applied_weight: Option<u64>,
     bytes: u64,
     root: Option<String>,
 }
@@ -214,6 +216,7 @@ fn merged(block: &Block, after: &ControlPage, charter: &Charter) -> Option<Close
             steps: merged.steps,
             tokens: u64::from(merged.steps) * per_step,
             weight: None,
+            applied_weight: None,
             bytes,
             root,
         }
@@ -248,6 +251,7 @@ fn contribution(followed: &Followed, counted: &Counted, part: Option<&Part>) -> 
         steps: counted.work.steps,
         tokens: counted.work.tokens,
         weight: part.map(|part| part.tokens),
+        applied_weight: part.map(|part| part.weight),
         bytes,
         root,
     }
@@ -300,7 +304,7 @@ fn write_text(out: &mut impl Write, row: &Row, details: bool) -> std::io::Result
     }
     for one in row.closed.iter().flat_map(|closed| &closed.counted) {
         let member = name(one);
-        let weight = one.weight.map_or("?".into(), |weight| weight.to_string());
+        let weight = one.applied_weight.map_or("?".into(), |weight| weight.to_string());
         writeln!(
             out,
             "{:28}{}  {} steps, {} tokens, weight {weight}, {} bytes",

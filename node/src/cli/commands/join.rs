@@ -140,12 +140,15 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         && !options.data.is_empty();
     if !has_own_table && options.table_files.settings() != TableSettings::default() {
         return Err(CommandError::Usage(
-            "--sheet, --missing and --rename apply to a site's own table, given with --data".into(),
+            "--sheet, --missing, --rename and --map apply to a site's own table, given with --data".into(),
         ));
     }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
     host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
     let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), output)?;
+    if typed.settings.contribute != Some(false) {
+        options.privacy.check_stated(host.folder(), manifest.manifest(), &[])?;
+    }
     if shown.as_ref() != Some(&accepted) {
         output.note(&accepted);
     }

@@ -289,6 +289,7 @@ fn status_text(object: &Map<String, Value>) -> String {
         ("barred", "barred"),
         ("warning", "warning"),
         ("validation_warning", "warning"),
+        ("sites_warning", "warning"),
     ];
     for (field, label) in labels {
         if object.get(field).is_some_and(Value::is_string) {

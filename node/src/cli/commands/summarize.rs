@@ -4,25 +4,27 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_output::Inputs;
+use driftless_output::{Inputs, OutputFile};
 use driftless_protocol::agreed::manifest::{Gaps, Kind};
 use driftless_tables::{Choices, Described, LeftOut, SchemaOptions, Summary, describe_as, merge};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::flags::TableFileFlags;
-use crate::creation::source::schema::{self, NOISY};
+use crate::creation::source::schema::{self, NOISY, ROWS_PER_SITE};
 use crate::creation::tables::{self, MOMENTS};
 use crate::error::{CommandError, no_privacy};
 use crate::files;
-use crate::privacy::summaries::{self, Cost, Written};
-use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit, statistics};
+use crate::privacy::stated::{SOME_BUDGET, Stated};
+use crate::privacy::summaries::{self, Written};
+use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
 use crate::store::Folder;
 use crate::terminal::output::Output;
 
 const EXACT: &str = "\
 # A summary of one site's table, for `driftless schema`. It has the number of rows and the columns' names and types.
 # A numeric column has its mean (middle), its standard deviation (spread), and quantiles that are each a mean of ten values.
+# These leave out outliers, and the exceptions in a column that is nearly constant.
 # No category, class or statistic is shown that fewer than ten rows or groups have. It has no noise.
 ";
 const WITH_NOISE: &str = "\
@@ -42,8 +44,11 @@ pub(crate) struct SummarizeOptions {
     #[arg(required = true, value_name = "FILE")]
     data: Vec<PathBuf>,
     /// The file to write.
-    #[arg(long, value_name = "FILE")]
-    out: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "preview")]
+    out: Option<PathBuf>,
+    /// Only show what the summary would have. Nothing is written or charged, so do not pass the output on.
+    #[arg(long)]
+    preview: bool,
     /// The column to predict [default: as for `new`].
     #[arg(long, value_name = "NAME")]
     label: Option<String>,
@@ -67,13 +72,16 @@ pub(crate) struct SummarizeOptions {
     group: Option<String>,
     #[command(flatten)]
     files: TableFileFlags,
-    /// Add noise, for a session with this record-level budget. Each summary takes 3% to 30% of it, from every session in this
-    /// data folder that has the same label.
+    /// Add noise, for a session with this record-level budget. Each summary takes 3% to 30% of it, and all of them at most half. They are
+    /// charged to every session on a similar table in this data folder.
     #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
     privacy_budget: Option<f64>,
     /// The delta of that budget.
     #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget", default_value_t = DEFAULT_DELTA)]
     privacy_delta: f64,
+    /// Add no noise, although this data folder has stated a privacy budget before.
+    #[arg(help_heading = "Differential privacy", long, conflicts_with = "privacy_budget")]
+    no_privacy_budget: bool,
 }
 
 /// Merge the sites' summaries into a schema for `new --schema`, and report where the sites differ.
@@ -89,11 +97,59 @@ pub(crate) struct SchemaArguments {
 }
 
 pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let SummarizeOptions { data, out, label, classes, ignore, categorical, numeric, group, .. } =
-        options.clone();
+    let terms = options.privacy_budget.map(|budget| Terms {
+        noise: 1.0,
+        clip: 1.0,
+        budget,
+        delta: options.privacy_delta,
+    });
+    let mut budget = terms.map(|terms| Budget::new(terms, Unit::Record));
+    let Some(out) = options.out.as_ref().filter(|_| !options.preview) else {
+        let (summary, lines) = describe(options, budget.as_mut())?;
+        lines.iter().for_each(|line| output.note(line));
+        output.result(&json!({ "event": "previewed", "summary": summary }), || {
+            "this is a preview for this site alone: nothing was written or charged".into()
+        });
+        return Ok(());
+    };
     // A summary that cannot be written must not be charged.
-    let inputs = Inputs::new(&data);
-    let file = driftless_output::OutputFile::new(&out, &inputs).map_err(files::failed(&out))?;
+    let file = OutputFile::new(out, &Inputs::new(&options.data)).map_err(files::failed(out))?;
+    let folder = Folder::create(dir)?;
+    if budget.is_none() && !options.no_privacy_budget {
+        Stated::read(&folder).and_then(Stated::check_none).map_err(no_privacy)?;
+    }
+    let (summary, mut lines) = describe(options, budget.as_mut())?;
+    let share = summaries::record(&folder, &Written::new(&summary.schema, &options.data, out, budget), terms)
+        .map_err(no_privacy)?;
+    lines.extend(budget.map(|budget| {
+        format!(
+            "note: this table's summaries have taken {:.0}% of the budget. Give `new` or `join` {}",
+            100.0 * share,
+            budget.flags()
+        )
+    }));
+    lines.iter().for_each(|line| output.note(line));
+    file.write(toml_of(if summary.noise { WITH_NOISE } else { EXACT }, &summary)?.as_bytes())
+        .map_err(files::failed(out))?;
+    output.result(
+        &json!({ "event": "summarized", "out": out.to_string_lossy(), "summary": summary }),
+        || {
+            format!(
+                "wrote {}, a summary of {} rows. Read it, and send it to the site that creates the session",
+                out.display(),
+                summary.rows
+            )
+        },
+    );
+    Ok(())
+}
+
+/// The summary, and what to tell the user. With a `budget` it has noise, whose cost is noted there.
+fn describe(
+    options: &SummarizeOptions,
+    budget: Option<&mut Budget>,
+) -> Result<(Summary, Vec<String>), CommandError> {
+    let SummarizeOptions { data, label, classes, ignore, categorical, numeric, group, .. } = options.clone();
     let settings = options.files.settings();
     let (gaps, outputs) = (settings.missing.unwrap_or(Gaps::Filled), options.regression.then_some(1));
     let wishes = SchemaOptions { label, classes, gaps, outputs, ..SchemaOptions::default() };
@@ -108,48 +164,46 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
     };
     let reading = settings.reading();
     let (mut described, mut advice) = describe_as(&data, &wishes, &choices, &reading)?;
-    let (mut quantiles, mut cost) = (BTreeMap::new(), None);
-    match options.privacy_budget {
+    let (mut quantiles, noise) = (BTreeMap::new(), budget.is_some());
+    match budget {
         None => quantiles = schema::quantiles(&data, &described.schema, &reading)?,
         Some(budget) => {
-            let terms = Terms { noise: 1.0, clip: 1.0, budget, delta: options.privacy_delta };
-            let mut budget = Budget::new(terms, Unit::Record);
-            advice.extend(schema::add_noise(&data, &mut described, &reading, &mut budget)?);
-            cost = Some(Cost { rho: budget.schema_cost, delta: terms.delta * statistics::DELTA_SHARE });
+            advice.extend(schema::add_noise(&data, &mut described, &reading, budget)?);
             let Described { schema, left_out, .. } = &mut described;
             let is_left_out = |name: &String| left_out.iter().any(|out| out.name == *name);
             schema.columns.retain(|column| column.holds != Kind::Ignored || !is_left_out(&column.name));
         }
     }
-    let written =
-        Written { label: described.schema.label.name.clone(), file: out.display().to_string(), cost };
-    summaries::record(&Folder::create(dir)?, written).map_err(no_privacy)?;
-    let (head, names) = if cost.is_some() { (WITH_NOISE, NOISY) } else { (EXACT, MOMENTS) };
-    schema::lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
+    let lines = [schema::lines(&described, if noise { NOISY } else { MOMENTS }), advice].concat();
     let Described { schema, rows, left_out } = described;
     let left_out = left_out.into_iter().map(|LeftOut { name, reason }| (name, reason)).collect();
-    let summary = Summary { rows, noise: cost.is_some(), left_out, quantiles, schema };
-    file.write(toml_of(head, &summary)?.as_bytes()).map_err(files::failed(&out))?;
-    output.result(&json!({ "event": "summarized", "out": out.to_string_lossy(), "summary": summary }), || {
-        format!("wrote {}, a summary of {rows} rows. Read it, and send it to the site that creates the session", out.display())
-    });
-    Ok(())
+    Ok((Summary { rows, noise, left_out, quantiles, schema }, lines))
 }
 
-pub(crate) fn merge_summaries(options: &SchemaArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) fn merge_summaries(
+    options: &SchemaArguments,
+    dir: Option<PathBuf>,
+    output: Output,
+) -> Result<(), CommandError> {
     let SchemaArguments { summaries, out } = options;
     let read = |path: &PathBuf| Ok((path.display().to_string(), schema::read_toml(path)?));
     let sites: Vec<(String, Summary)> = summaries.iter().map(read).collect::<Result<_, CommandError>>()?;
     let (schema, differences) = merge(&sites).map_err(CommandError::Failed)?;
-    let names = if sites.iter().any(|(_, summary)| summary.noise) { NOISY } else { MOMENTS };
-    files::write(out, toml_of("", &schema)?, &Inputs::new(summaries))?;
+    let has_noise = sites.iter().any(|(_, summary)| summary.noise);
+    let names = if has_noise { NOISY } else { MOMENTS };
+    let stated = dir.and_then(|dir| Stated::read(&Folder::open(dir).ok()?).ok()?.flags);
+    let privacy =
+        if has_noise { format!(" {}", stated.as_deref().unwrap_or(SOME_BUDGET)) } else { String::new() };
+    let rows =
+        sites.iter().map(|(_, summary)| summary.rows).fold(0, u64::saturating_add) / sites.len() as u64;
+    files::write(out, toml_of(&format!("{ROWS_PER_SITE} {rows}\n"), &schema)?, &Inputs::new(summaries))?;
     let object = json!({ "event": "merged", "out": out.to_string_lossy(), "schema": schema, "differences": differences });
     output.result(&object, || {
         let mut lines = tables::lines_with(&schema, names);
         lines.extend((!differences.is_empty()).then(|| "Where the sites differ:".into()));
         lines.extend(differences.iter().map(|line| format!("  {line}")));
         let (out, sites) = (out.display(), sites.len());
-        lines.push(format!("wrote {out}; pass it to `driftless new NAME --private --data FILE --min-sites {sites}` with --schema"));
+        lines.push(format!("wrote {out}; pass it to `driftless new NAME --private --data FILE --min-sites {sites}{privacy}` with --schema"));
         lines.join("\n")
     });
     Ok(())

@@ -130,6 +130,12 @@ fn draft(
         output.note(&format!("plan: {text}"));
     }
     (draft.manifest, draft.around) = (settings.manifest, Some(settings.around));
+    if request.sites.are_private && request.has_newest_rules() {
+        let samples = tokens / u64::from(request.peers.count()) / u64::from(draft.manifest.model.context());
+        let mut extensions = draft.manifest.extensions();
+        extensions.max_site_weight = Some(request.max_site_weight(samples));
+        draft.manifest.set_extensions(extensions);
+    }
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }

@@ -101,7 +101,7 @@ impl Parent {
         options.stop_at = options.stop_at.or(has_default_end.then_some(schedule));
         let session = successor::create_under(&parent, &inherited, &options, request.rules, signer)?;
         warn_of_budget(session.manifest.manifest(), output);
-        Ok(Created { session, budget: request.privacy, has_default_end, around: None })
+        Ok(Created { session, budget: request.privacy, has_default_end, around: None, dataset_memory: 0 })
     }
 }
 

@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use driftless_tables::{
-    Choices, Described, LeftOut, Reading, Scaling, SchemaOptions, column_values, describe_as,
+    Choices, Described, LeftOut, Profile, Reading, Scaling, SchemaOptions, column_values, describe_as,
 };
 use serde::de::DeserializeOwned;
 
 use crate::creation::tables::{self, MOMENTS, Wanted};
+use crate::engine::table::TableSettings;
 use crate::error::{CommandError, no_privacy};
 use crate::files;
-use crate::privacy::{Budget, statistics};
+use crate::privacy::{Budget, Unit, statistics};
 use crate::terminal::output::Output;
 
 /// How a table's columns are read.
@@ -27,15 +28,27 @@ pub(crate) struct TableOptions {
     pub missing: Option<Gaps>,
     pub balance: bool,
     pub choices: Choices,
-    pub sheet: Option<String>,
-    pub renamed: BTreeMap<String, String>,
+    /// The creator's own sheet, names and values.
+    pub files: TableSettings,
 }
 
 impl TableOptions {
     pub(super) fn reading(&self) -> Reading {
-        Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() }
+        self.files.reading()
+    }
+
+    /// The mean number of rows of the sites whose summaries the schema was merged from, if it was.
+    pub(super) fn rows_per_site(&self) -> Option<u64> {
+        let text = files::read_text(self.schema.as_ref()?, MAX_BYTES).ok()?;
+        text.lines()
+            .find_map(|line| line.strip_prefix(ROWS_PER_SITE)?.trim().parse().ok())
+            .filter(|rows| *rows > 0)
     }
 }
+
+/// Begins a line of a merged schema. It is a comment, because the format of schemas is released and has no such field.
+pub(crate) const ROWS_PER_SITE: &str =
+    "# `driftless new` fits its defaults to this mean number of rows per site:";
 
 /// The names of a numeric column's centre and scale if they have noise.
 pub(crate) const NOISY: [&str; 2] = ["centre", "scale"];
@@ -104,12 +117,17 @@ pub(crate) fn add_noise(
     budget: &mut Budget,
 ) -> Result<Vec<String>, CommandError> {
     budget.terms.check().map_err(no_privacy)?;
+    if budget.unit == Unit::Record
+        && described.schema.columns.iter().any(|column| column.holds == Kind::Group)
+    {
+        Profile::read(data, &described.schema, reading, true)?.check_groups(&data[0])?;
+    }
     let values = column_values(data, &described.schema, reading)?;
     let records = values.last().map_or(0, Vec::len);
     let noised = statistics::add_noise(&mut described.schema, &values, records, budget.terms)
         .map_err(CommandError::Failed)?;
     budget.schema_cost = noised.cost;
-    let reason = "none of its values is frequent enough to be listed within the privacy budget; --schema can list them";
+    let reason = "its values are too few or too rare to be described within the privacy budget; --schema can describe it";
     described.left_out.extend(noised.removed.into_iter().map(|name| LeftOut { name, reason: reason.into() }));
     let mut advice = vec![format!(
         "note: the centres, scales and categories above have noise. They take {:.0}% of a record-level budget, again each time \

@@ -61,7 +61,8 @@ impl Script {
             table.statistics.clear();
             config = self.config(request, parameters.len() as u64, false, creator)?;
         }
-        if !request.has_newest_rules() {
+        // A fingerprint would confirm any guess of a buffer that was computed from private rows.
+        if !request.has_newest_rules() || request.sites.are_private {
             table.constants.clear();
         }
         let table_path = creator.scratch.join("tensors.json");
@@ -72,6 +73,8 @@ impl Script {
 
         let mut extensions = Extensions::default();
         (extensions.statistics, extensions.outer_gain) = (statistics, self.is_for_crowd(request));
+        extensions.epoch_samples =
+            (request.sites.are_private && request.has_newest_rules()).then_some(samples);
         let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
         let mut draft = SessionConfig { parameters: Some(parameters), ..config }
             .draft_with(data, files, seed, extensions)?;

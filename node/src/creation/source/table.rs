@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use driftless_compute::{Data as Dataset, Table};
+use driftless_presets::settings::wait_for_sites;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, EXTENSIBLE_RULES, Manifest, Preset, Rows, STRICT_RULES, Schema,
+    Admission, Data, EXTENSIBLE_RULES, Kind, Manifest, Preset, Rows, STRICT_RULES, Schema,
 };
 use driftless_protocol::method::{Clip, MethodName};
 use driftless_protocol::model::Model;
 
+use super::default_model::default_model;
 use super::model::with_step_size;
 use super::schema::{Purpose, TableOptions, schema};
 use crate::creation::config::{Overrides, SessionConfig, TermsError, list_files};
@@ -17,20 +18,18 @@ use crate::creation::request::{Creator, Request};
 use crate::creation::step_size;
 use crate::creation::tables::{self, Wanted};
 use crate::engine::table::{TableReader, record_delta};
-use crate::engine::validator::train_alone;
 use crate::error::CommandError;
 use crate::privacy::{Budget, Unit};
-use crate::session::node::{NodeError, SessionFiles};
+use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
 
-/// A creator with fewer training rows gets a linear model by default, ...
-const FEW_ROWS: u64 = 1000;
-/// ... unless an MLP has at most this share of its validation loss.
-const CLEARLY_BETTER: f64 = 0.8;
 /// Without an end, the learning rate schedule lasts at least this many epochs.
 const EPOCHS: u64 = 4;
-/// The period of a linear model between sites.
-const LINEAR_PERIOD: u32 = 6;
+/// The period of a linear model between sites, with up to two outputs and with more.
+const LINEAR_PERIODS: [u32; 2] = [24, 6];
+/// With DP-SGD, a numeric label and groups get these shares of the learning rate. Their clipping norms grow, and the noise with them.
+const NOISY_REGRESSION: f32 = 0.04;
+const NOISY_GROUPS: f32 = 0.4;
 /// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
 const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
@@ -61,22 +60,34 @@ impl TableModel {
             *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
             class_shares = balance(&mut reader.schema, shares, *budget, output);
         }
-        let data = reader.open(&request.data)?;
+        let (samples, validated) =
+            reader.open(&request.data).map(|data| (data.samples(), data.validation_samples()))?;
+        // A tenth of the rows is for validation.
+        let per_site =
+            self.options.rows_per_site().filter(|_| private && is_newest).map(|rows| rows - rows / 10);
         let model = match self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)? {
-            mlp if self.is_default && private => default_model(mlp, &reader, &request.data, *budget, output)?,
+            mlp if self.is_default && private => {
+                let all_rows =
+                    per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
+                default_model(mlp, &mut reader, &request.data, (samples, all_rows), *budget, output)?
+            }
             model => model,
         };
         let protects_records = budget.is_some_and(|budget| budget.unit == Unit::Record);
-        let epochs = request.epochs.map(|epochs| data.samples().saturating_mul(epochs.into()));
-        let mut preset = preset(request, model, &reader.schema, &data, epochs, *budget)?;
-        if let (None, Some(gamma)) = (request.overrides.gamma, step_size::of_rows(&preset, &data)) {
+        let epochs = request.epochs.map(|epochs| samples.saturating_mul(epochs.into()));
+        let mut preset =
+            preset(request, model, &reader.schema, per_site.unwrap_or(samples), epochs, *budget)?;
+        if request.overrides.gamma.is_none()
+            && preset.method.sends_gradients()
+            && let Some(gamma) = step_size::of_rows(&preset, &reader.open(&request.data)?)
+        {
             preset = with_step_size(preset, gamma, request, output)?;
         }
         // The creator's budget lasts for one learning rate schedule.
         let stop_at =
             request.stop_at.or(epochs).or(protects_records.then_some(preset.training.budget_tokens));
         let has_end = stop_at.or(request.overrides.budget_tokens).is_some();
-        let rows = self.rows(request, private, data.samples(), has_end)?;
+        let rows = self.rows(request, private, samples, has_end)?;
         if protects_records && request.sites.minimum.is_none() {
             output.note(
                 "note: training begins when a second site has joined, and the session may end a minute later. To wait for all \
@@ -84,7 +95,10 @@ impl TableModel {
             );
         }
         let config = SessionConfig { stop_at, ..request.config(preset, creator.signer.key())? };
+        let dataset_memory = reader.memory(samples + validated);
         let mut draft = draft_with(config, reader.schema, rows, seed)?;
+        draft.dataset_memory = dataset_memory;
+        wait_for_sites(&mut draft.manifest, &request.requested());
         if class_shares.is_some() {
             let mut extensions = draft.manifest.extensions();
             extensions.class_shares = class_shares;
@@ -144,7 +158,7 @@ impl TableModel {
         has_end: bool,
     ) -> Result<Rows, TermsError> {
         if !private {
-            return shared(&request.data, self.options.sheet.as_deref(), samples);
+            return shared(&request.data, self.options.files.sheet.as_deref(), samples);
         }
         let mut sites = request.site_settings(samples);
         if !has_end {
@@ -201,56 +215,25 @@ pub(super) fn shared(
     })
 }
 
-/// Small sites, and DP-SGD, usually do better with a linear model than with the `mlp`.
-fn default_model(
-    mlp: Model,
-    reader: &TableReader,
-    data: &[PathBuf],
-    budget: Option<Budget>,
-    output: Output,
-) -> Result<Model, CommandError> {
-    let linear = Wanted::Linear.for_table(&reader.schema).map_err(CommandError::Usage)?;
-    let table = || -> Result<Option<Table>, CommandError> {
-        let Dataset::Rows(table) = reader.open(data)? else { return Ok(None) };
-        Ok(Some(table).filter(|table| table.training_rows() < FEW_ROWS))
-    };
-    let loss = |model| -> Result<Option<f64>, CommandError> {
-        let trained = table()?
-            .map(|table| train_alone(model, &reader.schema, None, table))
-            .transpose()
-            .map_err(NodeError::from)?;
-        Ok(trained.map(|measured| measured.loss))
-    };
-    let reason = match budget.map(|budget| budget.unit) {
-        Some(Unit::Record) => "which suffers least from noise",
-        Some(Unit::Site) => return Ok(mlp),
-        None => match loss(linear)? {
-            Some(of_linear) if loss(mlp)?.is_some_and(|of_mlp| of_mlp > CLEARLY_BETTER * of_linear) => {
-                "because an MLP is not clearly better on this small table"
-            }
-            _ => return Ok(mlp),
-        },
-    };
-    output.note(&format!("note: the model is linear, {reason}; --model mlp trains an MLP"));
-    Ok(linear)
-}
-
-/// The hyperparameters. `epochs` is the value of `--epochs` in tokens.
+/// The hyperparameters for sites with so many training `rows` each. `epochs` is the value of `--epochs` in tokens.
 fn preset(
     request: &Request,
     model: Model,
     schema: &Schema,
-    data: &Dataset,
+    rows: u64,
     epochs: Option<u64>,
     budget: Option<Budget>,
 ) -> Result<Preset, CommandError> {
     let (usual, mut typed) = (Manifest::preset_of_rows(model), request.overrides);
     let is_for_sites = is_for_sites(request, budget);
     let is_open = typed.method.is_none() && typed.codec.is_none() && request.has_newest_rules();
-    let mut long = EPOCHS * data.samples();
+    let mut long = EPOCHS.saturating_mul(rows);
     if is_for_sites && is_open && budget.is_none() && model.layers() == 1 {
         // Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
-        (typed.method, typed.period) = (Some(MethodName::FedAvg), typed.period.or(Some(LINEAR_PERIOD)));
+        (typed.method, typed.period) = (
+            Some(MethodName::FedAvg),
+            typed.period.or(Some(LINEAR_PERIODS[usize::from(schema.outputs() > 2)])),
+        );
         // The usual schedule suffices for about ten classes.
         long = long.max(usual.training.budget_tokens * (schema.outputs() as u64 / 10).min(4));
     }
@@ -268,7 +251,14 @@ fn preset(
     let free = if schema.outputs() <= 2 { 2.0 } else { 1.0 };
     let noise = |budget: Budget| if is_newest { (budget.terms.clip / free).max(1.0) } else { 1.0 };
     let epsilon = budget.map(|budget| budget.terms.budget / noise(budget).powi(2));
-    let preset = tables::for_sites(preset, data.samples(), epsilon);
+    let mut preset = tables::for_sites(preset, rows, epsilon);
+    if is_newest && budget.is_some_and(|budget| budget.is_clip_open) {
+        preset.training.learning_rate *= match schema.outputs() {
+            1 => NOISY_REGRESSION,
+            _ if schema.columns.iter().any(|column| column.holds == Kind::Group) => NOISY_GROUPS,
+            _ => 1.0,
+        };
+    }
     if is_newest && budget.is_none() {
         return Ok(tables::with_longer_steps(preset, schema, request.sites.minimum.unwrap_or(1)));
     }

@@ -238,6 +238,9 @@ pub(crate) fn create_under(
     // The parent has begun already.
     extensions.min_members = 0;
     extensions.full_work &= rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
+    if rules.is_some_and(|rules| rules < EXTENSIBLE_RULES) {
+        (extensions.max_site_weight, extensions.epoch_samples) = (None, None);
+    }
     let has_steps = options.overrides.period.is_some() || options.pacing.is_some();
     extensions.timed_rounds.take_if(|_| has_steps || !extensions.full_work);
     manifest.set_extensions(extensions);

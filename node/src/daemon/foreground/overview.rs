@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::Foreground;
 use super::hosted::Hosted;
+use crate::session::left_out::LeftOut;
 use crate::session::wait::dependence;
 use crate::terminal::hints::with_dir;
 use crate::terminal::report::{Line, Report};
@@ -77,6 +78,16 @@ impl Hosted {
         listed.map(peer).collect()
     }
 
+    fn left_out(&self) -> Vec<LeftOut> {
+        let Some(running) = &self.running else { return Vec::new() };
+        let roster = running.control.roster();
+        roster
+            .head
+            .iter()
+            .flat_map(|(charter, control)| LeftOut::all(charter, control, &roster.credit))
+            .collect()
+    }
+
     /// What is wrong, each with its remedies.
     fn problems(&self) -> Vec<Value> {
         let status = self.status();
@@ -108,6 +119,7 @@ impl Foreground {
             return json!({ "session": hosted.id, "name": hosted.name(), "state": hosted.state(), "wait": wait, "ended": !hosted.is_live() });
         };
         let (core, (own_tokens, own_share)) = (&status.status, hosted.share_of(self.node.key()));
+        let left_out = hosted.left_out();
         json!({
             "session": hosted.id,
             "name": status.name,
@@ -131,6 +143,8 @@ impl Foreground {
             "disk_use": status.disk_use,
             "warning": status.warning,
             "validation_warning": hosted.trend.warning(),
+            "sites_warning": LeftOut::warning(&left_out).filter(|text| status.warning.as_ref() != Some(text)),
+            "left_out": left_out,
             "owner": hosted.owner(),
             "depends_on": core.all_needed.then(|| dependence(&hosted.manifest, core.seats.len(), core.voter)),
             "barred": core.barred,

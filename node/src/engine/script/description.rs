@@ -27,6 +27,8 @@ pub(crate) struct Description {
     batch: u32,
     /// The length of the shared dataset; `None` if each site has its own.
     samples: Option<u64>,
+    /// The samples of one epoch, if each site has its own dataset.
+    epoch_samples: Option<u64>,
     stop_at: Option<u64>,
     #[serde(flatten)]
     table: TensorTable,
@@ -57,6 +59,7 @@ impl Description {
             folder: absolute(&folder.join("trainer")),
             batch: manifest.training.batch,
             samples: shared_length(manifest),
+            epoch_samples: manifest.extensions().epoch_samples,
             stop_at: manifest.stop_at,
             table,
             language,

@@ -7,7 +7,11 @@ use driftless_protocol::agreed::manifest::{
 };
 use driftless_protocol::model::Model;
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
 use super::*;
+use crate::privacy::dp_sgd::{DpSgd, Growth};
 
 const RECORDS: u64 = 50;
 
@@ -125,4 +129,56 @@ fn record_level_privacy_needs_a_private_table_under_rules_6() {
     }
     // 33 updates at two clipping norms: rho = 2 x 33 / 16, and rho + 2 sqrt(rho ln 1e5) = 17.91.
     assert!((Budget::new(FIVE_UPDATES, Unit::Site).record_epsilon(33) - 17.91).abs() < 0.01);
+}
+
+/// The first value of each of some steps' gradients.
+fn first_values(mut dp_sgd: DpSgd, seed: u64) -> Vec<f32> {
+    let (mut engine, mut random) =
+        (Recording(Careless::of(&table_charter()), Arc::default()), StdRng::seed_from_u64(seed));
+    let mut gradient = [0.0; 2];
+    (0..dp_sgd.steps)
+        .map(|_| dp_sgd.gradient(&mut engine, &mut random, &mut gradient).map(|_| gradient[0]).unwrap())
+        .collect()
+}
+
+#[test]
+fn the_clipping_norm_grows_until_the_gradient_has_no_bias() {
+    let terms = Terms { noise: 4.0, clip: 3.0, budget: 8.0, delta: 1e-5 };
+    for seed in 0..5 {
+        let values = first_values(
+            DpSgd {
+                terms,
+                sampling_rate: 0.13,
+                steps: 2000,
+                growth: Some(Growth { factor: 1.0, limit: 1000.0 }),
+            },
+            seed,
+        );
+        // The mean of 1,000 steps has a standard deviation of about 30.
+        let mean = values[1000..].iter().sum::<f32>() / 1000.0;
+        assert!((mean - 1000.0).abs() < 100.0, "{mean}");
+    }
+}
+
+/// A record's gradient and its half of the count must together stay within the norm: 3^2 = 2.598^2 + 1.5^2.
+#[test]
+fn the_count_of_clipped_records_takes_its_share_of_the_norm() {
+    let terms = Terms { noise: 1e-9, clip: 3.0, budget: 8.0, delta: 1e-5 };
+    let values = first_values(
+        DpSgd { terms, sampling_rate: 1.0, steps: 3, growth: Some(Growth { factor: 1.0, limit: 1.0 }) },
+        0,
+    );
+    assert!(values.iter().all(|value| (value - 2.598).abs() < 1e-3), "{values:?}");
+}
+
+/// Seven sites count 7 x 137 = 959 of a round's 960 tokens.
+#[test]
+fn the_budget_lasts_although_the_sites_tokens_are_rounded_down() {
+    let mut manifest = Manifest { stop_at: Some(959 * 10_000), ..table_charter().manifest };
+    let Data::Table { rows: Rows::Houses(sites), .. } = &mut manifest.data else { panic!() };
+    sites.start_with = 7;
+    let (data, budget) =
+        (tempfile::tempdir().unwrap(), Budget::new(Terms { budget: 8.0, ..FIVE_UPDATES }, Unit::Record));
+    let ledger = promise(&SessionFolder::at(data.path().join("ward")), &manifest, Some(budget), None, false);
+    assert!(ledger.unwrap().unwrap().allowed() >= 60 * 10_000);
 }

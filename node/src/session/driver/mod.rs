@@ -5,6 +5,7 @@
 //! bounded channel.
 
 mod act;
+mod conclusion;
 mod credit;
 mod gossip;
 mod incoming;
@@ -42,7 +43,7 @@ use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle};
 use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
-use crate::privacy::Site;
+use crate::privacy::{DatasetSize, Site};
 use crate::store::thread::StoreThread;
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
@@ -182,6 +183,8 @@ pub(crate) struct Driver {
     stored_gossip_key: u32,
     /// The members that are known to add noise.
     noisy: BTreeMap<PeerKey, Noise>,
+    /// Whether the checks at the end of training have been made.
+    has_concluded: bool,
     origin: Instant,
     ended: Option<Ending>,
 }
@@ -215,6 +218,7 @@ impl Driver {
             stored_gossip_key: 0,
             noisy: BTreeMap::new(),
             origin,
+            has_concluded: false,
             ended: None,
         }
     }
@@ -245,6 +249,7 @@ impl Driver {
     async fn drive(&mut self, channels: &mut Channels) -> Result<Ending, DriverError> {
         loop {
             self.validate().await;
+            self.conclude().await;
             // Set the priorities first, since a transfer reads its priority when it starts.
             self.parts.plane.set_priorities(self.session.priorities());
             self.parts.members.follow(self.session.state(), || self.session.status().head);
@@ -295,6 +300,16 @@ impl Driver {
     }
 
     fn feed(&mut self, input: Input) {
+        if let (Input::TrainerAttached { rows, .. }, true) =
+            (&input, self.parts.charter.manifest.model.is_external())
+        {
+            let rows = u64::from(*rows);
+            self.parts.site.set_size(DatasetSize {
+                training_rows: rows,
+                training_records: rows,
+                validation_records: 0,
+            });
+        }
         let now = self.now();
         self.session.handle_input(now, input);
     }

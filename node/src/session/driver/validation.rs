@@ -12,8 +12,7 @@ use super::Driver;
 use super::plateau::Plateau;
 use crate::engine::parameters;
 use crate::engine::quality::Quality;
-use crate::engine::validator::{SAMPLE, VALIDATIONS, Validator};
-use crate::privacy::log::Logged;
+use crate::engine::validator::{Measured, SAMPLE, VALIDATIONS, Validator};
 use crate::store::SessionFolder;
 use crate::store::validation::{self, Metrics, Reports};
 
@@ -86,43 +85,45 @@ impl Driver {
             .collect()
     }
 
-    async fn measure(&mut self) -> Result<(), String> {
-        let Some(validating) = &self.parts.validating else { return Ok(()) };
-        let (state, me) = (self.session.state().clone(), self.parts.control.key());
-        let values =
-            parameters::from_state(&self.parts.charter, &state).map_err(|error| error.to_string())?;
-        let (validator, site, height) =
-            (validating.validator.clone(), self.parts.site.clone(), state.control.height);
-        let shares = site.shares_metrics() && state.control.member(&me).is_some();
+    /// How the head's model does on this site's validation rows, if it has some.
+    pub(super) async fn measured(&mut self) -> Result<Option<Measured>, String> {
+        let Some(validator) = self.parts.validating.as_ref().map(|validating| validating.validator.clone())
+        else {
+            return Ok(None);
+        };
+        let values = parameters::from_state(&self.parts.charter, self.session.state())
+            .map_err(|error| error.to_string())?;
         let measuring = tokio::task::spawn_blocking(move || {
-            let measured = validator
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .measure(&values)
-                .map_err(|error| error.to_string())?;
-            let classes =
-                if let Quality::Classes(classes) = &measured.quality { Some(classes) } else { None };
-            let accuracy = classes.map(|classes| classes.accuracy);
-            if shares {
-                site.log(Logged::Metrics { loss: Some(measured.loss), accuracy })
-                    .map_err(|error| error.to_string())?;
-            }
-            // With one class only, the balanced accuracy would be that class's recall.
-            let several =
-                classes.and_then(|classes| Some((classes.balanced_accuracy as f32, classes.auc? as f32)));
-            let ((balanced_accuracy, auc), accuracy) = (several.unzip(), accuracy.map(|share| share as f32));
-            Ok::<_, String>(Metrics {
-                height,
-                rows: measured.rows as u32,
-                loss: measured.loss as f32,
-                accuracy,
-                balanced_accuracy,
-                auc,
-            })
+            validator.lock().unwrap_or_else(PoisonError::into_inner).measure(&values)
         });
-        let metrics = measuring.await.map_err(|error| error.to_string())??;
-        if shares {
-            self.send(&self.other_sites(), &Message::Validation(metrics.message()));
+        measuring.await.map_err(|error| error.to_string())?.map(Some).map_err(|error| error.to_string())
+    }
+
+    async fn measure(&mut self) -> Result<(), String> {
+        let Some(Measured { rows, loss, quality, .. }) = self.measured().await? else { return Ok(()) };
+        let (state, me, site) =
+            (self.session.state().clone(), self.parts.control.key(), self.parts.site.clone());
+        let classes = if let Quality::Classes(classes) = &quality { Some(classes) } else { None };
+        // With one class only, the balanced accuracy would be that class's recall.
+        let (balanced_accuracy, auc) =
+            classes.and_then(|classes| Some((classes.balanced_accuracy as f32, classes.auc? as f32))).unzip();
+        let (height, accuracy) = (state.control.height, classes.map(|classes| classes.accuracy as f32));
+        let metrics =
+            Metrics { height, rows: rows as u32, loss: loss as f32, accuracy, balanced_accuracy, auc };
+        if state.control.member(&me).is_some() {
+            let rarest = classes
+                .iter()
+                .flat_map(|all| &all.classes)
+                .map(|class| class.rows)
+                .filter(|rows| *rows > 0)
+                .min();
+            let releasing =
+                tokio::task::spawn_blocking(move || site.release_metrics(metrics, rarest.unwrap_or(0)));
+            if let Some(released) =
+                releasing.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?
+            {
+                self.send(&self.other_sites(), &Message::Validation(released.message()));
+            }
         }
         if let Some(validating) = &mut self.parts.validating {
             validating.latest.insert(me, metrics);

@@ -14,9 +14,11 @@ use super::prepared::{Prepared, entropy};
 use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
 use crate::engine::device::Compute;
 use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
+use crate::engine::table::TableReader;
 use crate::engine::thread::ComputeWorker;
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in};
+use crate::privacy::DatasetSize;
 use crate::session::driver::Validating;
 
 /// A session's running trainer.
@@ -116,8 +118,18 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
         }
         _ => None,
     };
+    if let (Data::Rows(table), true) = (&data, prepared.site.is_audited()) {
+        let reader = TableReader::of(manifest, &prepared.folder)?;
+        let rows = table.validation_rows();
+        let records = reader.map_or(Ok(rows), |reader| reader.validation_records(&files, table))?;
+        prepared.site.set_size(DatasetSize {
+            training_rows: table.training_rows(),
+            training_records: table.records() as u64,
+            validation_records: records * SAMPLE as u64 / rows.max(SAMPLE as u64),
+        });
+    }
     // DP-SGD computes one record at a time, which a GPU or more threads would only slow down.
-    let compute = if prepared.site.dp_sgd().is_some() { &Compute::cpu(1) } else { compute };
+    let compute = if prepared.site.protects_records() { &Compute::cpu(1) } else { compute };
     let base = manifest.origin.base().map(|base| store.reader().blobs().path(&base.root));
     let mut engine = TrainerEngine::with_base(&prepared.charter, data, compute, base)?;
     engine.save_in(store.engine_files());

@@ -58,6 +58,10 @@ pub struct Extensions {
     pub tuned_for: Option<u16>,
     /// Training starts once this many members have joined.
     pub min_members: u16,
+    /// With [`Data::Private`](super::Data::Private), a site's weight is its number of samples, up to this many.
+    pub max_site_weight: Option<u32>,
+    /// The samples of one epoch, if each site's script has a dataset of another length.
+    pub epoch_samples: Option<u64>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -116,6 +120,8 @@ impl Extensible for Extensions {
             timed_rounds,
             tuned_for,
             min_members,
+            max_site_weight,
+            epoch_samples,
             #[cfg(test)]
             example,
         } = self;
@@ -136,6 +142,8 @@ impl Extensible for Extensions {
             Field { name: "timed_rounds", since: Version(0, 3, 0), value: timed_rounds },
             Field { name: "tuned_for", since: Version(0, 3, 0), value: tuned_for },
             Field { name: "min_members", since: Version(0, 3, 0), value: min_members },
+            Field { name: "max_site_weight", since: Version(0, 3, 0), value: max_site_weight },
+            Field { name: "epoch_samples", since: Version(0, 3, 0), value: epoch_samples },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -237,8 +245,12 @@ impl Manifest {
             timed_rounds,
             tuned_for,
             min_members,
+            max_site_weight,
+            epoch_samples,
             ..
         } = self.extensions();
+        need(max_site_weight != Some(0), "extensions.max_site_weight", 0, "at least 1")?;
+        need(epoch_samples != Some(0), "extensions.epoch_samples", 0, "at least 1")?;
         if let Some(TimedRounds { time, steps }) = timed_rounds {
             need(full_work, "extensions.timed_rounds", "set", "omitted, unless extensions.full_work is set")?;
             need(

@@ -1,6 +1,9 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
-use super::{Admission, EXTENSIBLE_RULES, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES, TimedRounds};
+use super::{
+    Admission, Data, EXTENSIBLE_RULES, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES, TimedRounds,
+    Weight,
+};
 use crate::basics::identity::PeerKey;
 use crate::method::{Combine, Method};
 
@@ -61,6 +64,8 @@ pub struct Features {
     pub timed_rounds: Option<TimedRounds>,
     /// The number of equally fast members that the learning rates are for, if members adjust them to the actual number.
     pub tuned_for: Option<u16>,
+    /// How sites with their own data are weighted, unless it is by their tokens.
+    pub site_weight: Option<Weight>,
 }
 
 impl Manifest {
@@ -95,7 +100,14 @@ impl Manifest {
             .extensions()
             .timed_rounds
             .filter(|_| full_work && overlaps && self.pacing == Pacing::Uniform);
+        let site_weight = match &self.data {
+            Data::Private { .. } if !self.method.is_lockstep() => {
+                self.extensions().max_site_weight.map(|at_most| Weight::Rows { at_most })
+            }
+            data => data.houses().map(|sites| sites.weight),
+        };
         Features {
+            site_weight,
             full_work,
             full_weights: full_work && !screened,
             growing_leases: full_work && self.method.trains_on() || timed_rounds.is_some(),

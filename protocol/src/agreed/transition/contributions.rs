@@ -149,7 +149,7 @@ pub(super) fn check_work(
     if ranks(charter, work) > u64::from(control.group_size(&member.key)) {
         return Err("the contribution claims more tokens than its steps can contain");
     }
-    if let Some(Weight::Rows { .. }) = charter.manifest.data.houses().map(|sites| sites.weight) {
+    if let Some(Weight::Rows { .. }) = charter.features.site_weight {
         let declared = work.samples.pieces();
         return match declared {
             [Piece { start: 0, samples: 1.. }] => Ok(()),
@@ -216,7 +216,7 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
         true => u64::MAX,
         false => twice_the_median(counted.iter().map(per_rank).collect()),
     };
-    let by_rows = charter.manifest.data.houses().map(|sites| sites.weight);
+    let by_rows = charter.features.site_weight;
     let part = |counted: &Counted| {
         let member = &control.members[usize::from(counted.member)];
         let cap = cap.saturating_mul(ranks(charter, &counted.work));

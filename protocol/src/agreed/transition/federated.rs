@@ -90,7 +90,7 @@ pub(super) fn arrive(
         control.members[index].counted = control.members[index].counted.saturating_add(1);
         control.members[index].speed = work.speed;
     }
-    let weight = match charter.manifest.data.houses().map(|sites| sites.weight) {
+    let weight = match charter.features.site_weight {
         Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)) as u32,
         _ => 1,
     };

@@ -23,7 +23,7 @@ const HEAVIEST: u64 = 1 << 24;
 /// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
 /// afterwards.
 pub fn weight(charter: &Charter, work: &Work) -> u64 {
-    match charter.manifest.data.houses().map(|sites| sites.weight) {
+    match charter.features.site_weight {
         Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)).clamp(1, HEAVIEST),
         _ => 1,
     }

@@ -220,7 +220,7 @@ impl Influence {
             cap
         };
         let decoupled = matches!(self.charter.manifest.pacing, Pacing::Decoupled { .. });
-        let by_site = self.charter.manifest.data.houses().map(|sites| sites.weight);
+        let by_site = self.charter.features.site_weight;
         let weighed = claims.into_iter().zip(&closing.counted).map(|((key, claimed, steps), counted)| {
             let tokens = claimed.min(cap);
             let weight = match self.charter.is_masked() {

@@ -4,25 +4,30 @@ use driftless_protocol::agreed::manifest::{Kind, Manifest};
 
 use crate::privacy::summaries::{self, Written};
 use crate::privacy::{Ledger, PrivacyError};
-use crate::store::SessionFolder;
+use crate::store::{Folder, SessionFolder};
 
 pub(super) struct Coverage {
     /// What one record is, at a site with a budget and a table.
     pub record: Option<String>,
     pub summaries: Vec<Written>,
+    /// The data folder's summaries that seem to be of other tables.
+    pub other_summaries: Vec<Written>,
     pub not_covered: Vec<String>,
 }
 
 impl Coverage {
     pub(super) fn of(
+        home: &Folder,
         folder: &SessionFolder,
         manifest: &Manifest,
         is_creator: bool,
         ledger: Option<&Ledger>,
     ) -> Result<Coverage, PrivacyError> {
         let summaries = summaries::of(folder, manifest)?;
+        let mut other_summaries = summaries::read(home)?;
+        other_summaries.retain(|summary| !summaries.contains(summary));
         let Some(ledger) = ledger else {
-            return Ok(Coverage { record: None, summaries, not_covered: Vec::new() });
+            return Ok(Coverage { record: None, summaries, other_summaries, not_covered: Vec::new() });
         };
         let (schema, budget) = (manifest.data.schema(), ledger.budget());
         let record =
@@ -34,7 +39,7 @@ impl Coverage {
         let noisy_cost: f64 = summaries.iter().filter_map(|summary| summary.cost).map(|cost| cost.rho).sum();
         let items = [
             (!manifest.data.is_private(), "the dataset itself, which every peer receives"),
-            (true, "this site's number of rows, its step counts, timing and addresses"),
+            (true, "this site's numbers of rows and of groups, its step counts, timing and addresses"),
             (is_creator, "the session's settings, some of which follow from that number of rows"),
             (
                 describes,
@@ -57,7 +62,7 @@ impl Coverage {
         ];
         let not_covered =
             items.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.into()).collect();
-        Ok(Coverage { record, summaries, not_covered })
+        Ok(Coverage { record, summaries, other_summaries, not_covered })
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
@@ -66,6 +71,12 @@ impl Coverage {
         lines.extend(self.summaries.iter().map(|summary| {
             let noise = if summary.cost.is_some() { "with" } else { "without" };
             format!("A summary of the table, {noise} noise, was written to {}.", summary.file)
+        }));
+        lines.extend(self.other_summaries.iter().map(|summary| {
+            format!(
+                "A summary of a table with other columns was written to {}, and is not charged here.",
+                summary.file
+            )
         }));
         lines.extend((!self.not_covered.is_empty()).then(|| "The epsilon does not cover:".into()));
         lines.extend(self.not_covered.iter().map(|text| format!("  {text}")));

@@ -16,11 +16,12 @@ use serde_json::json;
 use super::StateArgument;
 use crate::creation::source::schema::NOISY;
 use crate::creation::tables::{self, MOMENTS};
+use crate::engine::tensor_table::TensorTable;
 use crate::error::{CommandError, no_privacy};
 use crate::files;
 use crate::offline;
 use crate::privacy::Ledger;
-use crate::store::Folder;
+use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, bytes, columns};
 use crate::verify::charter_of;
 use coverage::Coverage;
@@ -69,7 +70,8 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let charter = charter_of(&folder)?;
     let data = folder.path().parent().and_then(Path::parent).unwrap_or(dir);
-    let key = Folder::open(data)?.identity_or_new()?.key();
+    let home = Folder::open(data)?;
+    let key = home.identity_or_new()?.key();
     let ledger = Ledger::open(&folder).map_err(no_privacy)?;
     let record = Record::read(&folder, &charter, key, ledger.as_ref())?;
     let is_creator = folder.manifest()?.founder() == key;
@@ -84,7 +86,11 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let all: u64 = record.updates.iter().map(|update| update.bytes).sum();
     let mut lines = details(&record, &charter, schema, ledger.as_ref());
     let coverage =
-        Coverage::of(&folder, &charter.manifest, is_creator, ledger.as_ref()).map_err(no_privacy)?;
+        Coverage::of(&home, &folder, &charter.manifest, is_creator, ledger.as_ref()).map_err(no_privacy)?;
+    let buffers = shared_buffers(&folder, &charter)?;
+    lines.extend(
+        (!buffers.is_empty()).then(|| format!("The updates include these buffers: {}.", buffers.join(", "))),
+    );
     lines.extend(coverage.lines());
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
@@ -101,6 +107,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "sampling_rate": sampling_rate, "steps": steps,
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
         "record": coverage.record, "summaries": coverage.summaries, "not_covered": coverage.not_covered,
+        "other_summaries": coverage.other_summaries, "names": record.names, "buffers": buffers,
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
@@ -109,6 +116,16 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         output.note(&format!("wrote {}", path.display()));
     }
     Ok(())
+}
+
+/// The names of a script's buffers that the session averages.
+fn shared_buffers(folder: &SessionFolder, charter: &Charter) -> Result<Vec<String>, CommandError> {
+    let manifest = &charter.manifest;
+    let Some(file) = manifest.origin.companions().filter(|_| manifest.extensions().statistics > 0) else {
+        return Ok(Vec::new());
+    };
+    let table = TensorTable::read(&folder.blobs().join(file.root.to_string()), manifest.model.parameters());
+    Ok(table.map_err(CommandError::Failed)?.statistics.into_iter().map(|tensor| tensor.name).collect())
 }
 
 /// What left besides updates, who could receive it, and what the report cannot show.
@@ -140,11 +157,18 @@ fn details(
         format!("  {} at height {}: loss {loss}{accuracy}", date(metrics.time), metrics.height)
     });
     section("Validation metrics sent to the other members:", metrics.collect());
+    section(
+        "Display names sent to the other members:",
+        record.names.iter().map(|name| format!("  {name}")).collect(),
+    );
     let key = |key: &PeerKey| format!("  {key}");
     section("Members and voters that could download updates:", record.members.iter().map(key).collect());
     section("Followers that could download updates:", record.followers.iter().map(key).collect());
     section("Gaps in this report:", record.gaps.iter().map(|gap| format!("  {}", gap.text)).collect());
-    if charter.manifest.data.houses().is_some() {
+    if charter.manifest.model.is_external() {
+        lines.push("Any noise that the script has added itself, as with Opacus, is not known here.".into());
+    }
+    if charter.features.site_weight.is_some() {
         lines.push(
             "Each update also states this site's number of training rows and its speed, without noise."
                 .into(),

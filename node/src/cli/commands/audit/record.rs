@@ -59,6 +59,8 @@ pub(super) struct Gap {
 pub(super) struct Record {
     pub updates: Vec<Update>,
     pub metrics: Vec<Metrics>,
+    /// The display names that it has had.
+    pub names: BTreeSet<String>,
     /// Peers that were members or voters.
     pub members: BTreeSet<PeerKey>,
     /// Peers that were invited and never became members.
@@ -149,6 +151,7 @@ impl Record {
         for Entry { time, height, what } in log.entries.iter().cloned() {
             match what {
                 Logged::Begun { .. } => {}
+                Logged::Name { text } => self.names.extend((!text.is_empty()).then_some(text)),
                 Logged::Metrics { loss, accuracy } => {
                     self.metrics.push(Metrics { height, time, loss, accuracy })
                 }

@@ -54,6 +54,9 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     safetensors::serialize_to_file(views, None, &folder.staging().join(WEIGHTS)).map_err(failed)?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
+    if rest.is_some() && offline.charter.manifest.data.is_private() {
+        output.note("note: the file also has this site's own buffers. Check those that are computed from its data before you pass it on");
+    }
     let (control, digest) = (&offline.state.control, offline.state.digest());
     let object = json!({
         "event": "exported", "out": out.to_string_lossy(), "height": control.height, "digest": digest,

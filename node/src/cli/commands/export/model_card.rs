@@ -10,6 +10,7 @@ use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
+use crate::session::left_out::LeftOut;
 use crate::store::validation;
 use crate::terminal::report::noise_parts;
 use crate::verify;
@@ -24,7 +25,7 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
     let control = &offline.state.control;
     format!(
         "# {}\n\nTrained with Driftless by {} on {data}: {} \
-         tokens, state `{}` at height {} of session `{}`.\n{}",
+         tokens, state `{}` at height {} of session `{}`.\n{}{}",
         plain(&offline.charter.manifest.name),
         match contributors(offline).len().max(1) {
             1 => "one peer".to_owned(),
@@ -35,7 +36,14 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
         control.height,
         offline.charter.session,
         noise(offline),
+        left_out(offline).map_or(String::new(), |text| format!("\n**Warning:** {}.\n", plain(&text))),
     )
+}
+
+/// A warning that names the sites which were left out.
+fn left_out(offline: &Offline) -> Option<String> {
+    let credit = verify::credit(&offline.folder, &offline.charter).unwrap_or_default();
+    LeftOut::warning(&LeftOut::all(&offline.charter, &offline.state.control, &credit))
 }
 
 /// A paragraph on the differential privacy that members have declared, and that this site has used.

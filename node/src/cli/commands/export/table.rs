@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
+use driftless_compute::Data;
 use driftless_output::OutputFolder;
-use driftless_tables::{onnx_with, output_name};
+use driftless_tables::{MIN_RECORDS, Reading, onnx_as, output_name};
 use safetensors::tensor::{Dtype, TensorView};
 use serde_json::json;
 
 use super::model_card::{self, CARD};
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
 use crate::creation::tables;
-use crate::engine::data::data_in;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
+use crate::engine::table::{TableReader, TableSettings};
 use crate::engine::uncertainty::Uncertainty;
 use crate::error::CommandError;
 use crate::files;
@@ -41,8 +42,15 @@ pub(super) fn run(
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
     // The training data may not be available on this machine.
-    let rows =
-        offline.texts().ok().and_then(|files| data_in(&offline.folder, &offline.charter, &files, None).ok());
+    let reader = TableReader::of(&offline.charter.manifest, &offline.folder).ok().flatten();
+    let rows = offline.texts().ok().zip(reader).and_then(|(files, reader)| {
+        let Data::Rows(table) = reader.open(&files).ok()? else { return None };
+        let is_shown = !offline.charter.manifest.data.is_private() || reader.validation_records(&files, &table).ok()? >= MIN_RECORDS as u64;
+        if !is_shown {
+            output.note(&format!("note: this site validates on fewer than {MIN_RECORDS} records, so its metrics are left out of the export"));
+        }
+        is_shown.then_some(Data::Rows(table))
+    });
     // Validation metrics get no noise. A ledger that cannot be read counts as a budget.
     let has_budget = !matches!(Ledger::open(&offline.folder), Ok(None));
     if has_budget {
@@ -59,7 +67,9 @@ pub(super) fn run(
     };
     let about =
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
-    put(MODEL, &onnx_with(&schema, &predictor.layers(), class_shares.as_deref(), &about))?;
+    let dialect = Reading::of(&offline.charter.manifest, None).dialect;
+    let reading = Reading { dialect, ..TableSettings::read(&offline.folder)?.reading() };
+    put(MODEL, &onnx_as(&schema, &reading, &predictor.layers(), class_shares.as_deref(), &about))?;
     put(WEIGHTS, &weights(offline)?)?;
     let terms = json!({
         "session": session, "height": height, "digest": digest,
@@ -119,7 +129,7 @@ fn card(offline: &Offline, metrics: Option<(Quality, Uncertainty)>) -> String {
     let percentages = if manifest.features().normalized_cells { " 25% is 0.25." } else { "" };
     text.push_str(&format!(
         "\n## Use\n\n`model.onnx` has one input per input column, of shape (rows, 1). Numbers and dates (days \
-         since 1970) are float32, with NaN for a missing value.{percentages} Categories are strings, and empty if missing. The \
+         since 1970) are float32, with NaN for a missing value.{percentages} Categories are strings in any letter case, and empty if missing. The \
          outputs are `{class}` and `{probabilities}` for classification, or `{value}` for regression.\n\nThe model reflects \
          only its training data. Its predictions are not medical advice.\n",
     ));

@@ -19,6 +19,7 @@ use crate::terminal::output::{Output, bytes};
 pub(super) fn check(
     manifest: &Manifest,
     request: &Request,
+    dataset_memory: u64,
     force: bool,
     config: &Config,
     output: Output,
@@ -33,12 +34,13 @@ pub(super) fn check(
         writes_per_day: config.writes_per_day,
         ..request.peers.circumstances(manifest)
     };
-    let limits = Limits { memory: total_memory(), disk: None };
+    let limits =
+        Limits { memory: total_memory().map(|total| total.saturating_sub(dataset_memory)), disk: None };
     let plan = plan(manifest, &around);
     let misfits: Vec<String> =
         misfits(manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
     if misfits.is_empty() {
-        output.note(&short(manifest, &plan, contributors));
+        output.note(&short(manifest, &plan, contributors, dataset_memory));
         return Ok(());
     }
     let reasons = misfits.join("; ");
@@ -65,7 +67,7 @@ pub(super) fn check(
     )))
 }
 
-fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
+fn short(manifest: &Manifest, plan: &Plan, contributors: u32, dataset_memory: u64) -> String {
     let needs = &plan.roles.voter;
     let size = |count: f64| bytes(count as u64);
     format!(
@@ -74,7 +76,7 @@ fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
         size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
         size(needs.bytes.blobs_received * plan.blobs.len() as f64),
         manifest.method.encoding(),
-        bytes(needs.memory.total()),
+        bytes(needs.memory.total() + dataset_memory),
         bytes(needs.disk.total()),
     )
 }

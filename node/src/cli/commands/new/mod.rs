@@ -24,7 +24,8 @@ use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::engine::shape_of;
 use crate::engine::table::TableSettings;
-use crate::error::CommandError;
+use crate::error::{CommandError, no_privacy};
+use crate::privacy::{Budget, Ledger};
 use crate::session::node::create_folder;
 use crate::session::wait::dependence;
 use crate::store::{Folder, SessionFolder};
@@ -71,11 +72,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let host = Host::start(&typed, &config, proxy, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
-    let Created { session: created, budget, has_default_end, .. } =
+    let Created { session: created, budget, has_default_end, dataset_memory, .. } =
         create(options, &request, folder, scratch.path(), output)?;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
-    estimate::check(&manifest, &request, options.force, &config, output)?;
+    estimate::check(&manifest, &request, dataset_memory, options.force, &config, output)?;
     if !manifest.model.is_external() {
         config.compute.check(&shape_of(&manifest.model))?;
     }
@@ -84,15 +85,10 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let parent = if let Source::Parent(parent) = &request.source { Some(&parent.folder) } else { None };
     host.check_inheritance(parent)?;
     saved::promise(&own, &manifest, budget, parent, output)?;
+    options.privacy.check_stated(folder, &manifest, &request.data)?;
     if manifest.data.is_private() {
         let inherited = parent.filter(|_| request.data.is_empty()).map(TableSettings::read).transpose()?;
-        inherited
-            .unwrap_or(TableSettings {
-                sheet: options.table.sheet.clone(),
-                missing: None,
-                renamed: options.table.rename.iter().cloned().collect(),
-            })
-            .write(&own)?;
+        inherited.unwrap_or(options.table.options().files).write(&own)?;
     }
     create_folder(folder, &created.manifest, &created.files)?;
     adopt_texts(folder, &created, scratch.path())?;
@@ -148,7 +144,10 @@ async fn start(
     output: Output,
 ) -> Result<(), CommandError> {
     let session = manifest.id();
-    let created = |invitation| {
+    let flags = join_flags(manifest, Ledger::open(own).map_err(no_privacy)?.map(|ledger| ledger.budget()));
+    let created = |invitation: String| {
+        // People paste the printed command, and programs read the invitation alone.
+        let invitation = if output.is_json() { invitation } else { invitation + &flags };
         let report =
             Report::Founded { name: manifest.name.clone(), invitation, founded_on: parent_of(manifest) };
         Line { session: Some(short(session)), ..Line::new(report) }
@@ -172,6 +171,17 @@ async fn start(
     warn_of_voters(manifest, output);
     foreground.forecast(Forecast::new(manifest, request.peers));
     foreground.run(std::future::pending()).await
+}
+
+/// What another site adds to `join`, so that it has its own data and the creator's protection.
+fn join_flags(manifest: &Manifest, budget: Option<Budget>) -> String {
+    let data = (manifest.data.is_private() && !manifest.model.is_external()).then(|| "--data FILE".into());
+    let masks = manifest.features().round_keys.then(|| "--require-secure-aggregation".into());
+    [data, budget.map(|budget| budget.flags()), masks]
+        .into_iter()
+        .flatten()
+        .map(|flags| format!(" {flags}"))
+        .collect()
 }
 
 /// The parent state that a manifest records.

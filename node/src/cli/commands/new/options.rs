@@ -258,6 +258,9 @@ pub(crate) struct TableFlags {
     /// Give a column of this site's private table another name in the session. This may be repeated.
     #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = crate::cli::flags::renaming, requires = "private")]
     pub rename: Vec<(String, String)>,
+    /// Read a value of this site's private table as another one, or as missing if VALUE is empty. This may be repeated.
+    #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = crate::cli::flags::mapping, requires = "private")]
+    pub map: Vec<[String; 3]>,
     /// Weight all sites equally instead of by their number of rows.
     #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,

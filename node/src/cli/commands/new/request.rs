@@ -23,6 +23,7 @@ use crate::creation::source::table::TableModel;
 use crate::creation::source::texts::TextOptions;
 use crate::creation::source::{Scope, Source};
 use crate::creation::tables::{self, Wanted};
+use crate::engine::table::TableSettings;
 use crate::error::CommandError;
 
 impl Options {
@@ -106,8 +107,8 @@ impl Options {
             group_size, outer_learning_rate, outer_momentum,
             table: TableFlags {
                 private: _,
-                label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, equal,
-                start_with,
+                label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, map,
+                equal, start_with,
             },
         } = self;
         vec![
@@ -156,6 +157,7 @@ impl Options {
             ("--one-vs-rest", one_vs_rest.is_some(), Scope::Schema),
             ("--sheet", sheet.is_some(), Scope::Workbook),
             ("--rename", !rename.is_empty(), Scope::Workbook),
+            ("--map", !map.is_empty(), Scope::Workbook),
             ("--equal-weights", *equal, Scope::Sites),
             ("--min-sites", start_with.is_some(), Scope::Members),
             ("--dataset-size", dataset_size.is_some(), Scope::Script),
@@ -223,7 +225,7 @@ impl Options {
 }
 
 impl TableFlags {
-    fn options(&self) -> TableOptions {
+    pub(super) fn options(&self) -> TableOptions {
         let TableFlags {
             label,
             classes,
@@ -237,6 +239,7 @@ impl TableFlags {
             one_vs_rest,
             sheet,
             rename,
+            map,
             ..
         } = self.clone();
         let choices =
@@ -248,8 +251,7 @@ impl TableFlags {
             missing: gaps.map(Into::into),
             balance,
             choices,
-            sheet,
-            renamed: rename.into_iter().collect(),
+            files: TableSettings { sheet, missing: None, renamed: rename.into_iter().collect(), mapped: map },
         }
     }
 }

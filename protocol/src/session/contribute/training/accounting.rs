@@ -64,7 +64,7 @@ impl Training {
 
     /// This site's number of rows, if the weights depend on it.
     pub(super) fn declared(&self) -> Positions {
-        match self.charter.manifest.data.houses().map(|houses| houses.weight) {
+        match self.charter.features.site_weight {
             Some(Weight::Rows { .. }) => Positions::range(0, self.rows),
             _ => Positions::default(),
         }

@@ -1,5 +1,8 @@
 //! What a site tells the others about its table before they train, and the schema that all their summaries come to.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
@@ -15,6 +18,8 @@ use crate::spelling::key;
 
 /// A site's weight is nearly all if it is above this share of the rows that one other site does not have.
 const DOMINANT: f64 = 0.9;
+/// A noisy centre or scale is not used if it is this many times the typical site's scale away from that site's.
+const IMPLAUSIBLE: f32 = 10.0;
 
 /// The summary of one site's table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,6 +46,7 @@ type Site = (String, Summary);
 struct Part<'a, T> {
     site: &'a str,
     rows: u64,
+    noise: bool,
     holds: T,
 }
 
@@ -52,8 +58,9 @@ pub fn merge(sites: &[(String, Summary)]) -> Result<(Schema, Vec<String>), Strin
     let (_, first) = sites.first().ok_or("there is no summary")?;
     let (mut merger, mut names) = (Merger { sites, lines: Vec::new() }, Vec::<&String>::new());
     let label = merger.label(&first.schema.label.name)?;
-    for column in sites.iter().flat_map(|(_, summary)| &summary.schema.columns) {
-        names.extend(names.iter().all(|name| key(name) != key(&column.name)).then_some(&column.name));
+    let described = sites.iter().flat_map(|(_, summary)| &summary.schema.columns).map(|column| &column.name);
+    for new in described.chain(sites.iter().flat_map(|(_, summary)| summary.left_out.keys())) {
+        names.extend(names.iter().all(|name| key(name) != key(new)).then_some(new));
     }
     let mut columns = Vec::new();
     for name in names {
@@ -88,7 +95,9 @@ fn names_of<T>(parts: &[Part<'_, T>], keep: impl Fn(&T) -> bool) -> String {
 fn all<'a, T, U>(parts: &[Part<'a, T>], read: impl Fn(&T) -> Option<U>) -> Option<Vec<Part<'a, U>>> {
     parts
         .iter()
-        .map(|part| Some(Part { site: part.site, rows: part.rows, holds: read(&part.holds)? }))
+        .map(|part| {
+            Some(Part { site: part.site, rows: part.rows, noise: part.noise, holds: read(&part.holds)? })
+        })
         .collect()
 }
 
@@ -98,8 +107,9 @@ impl<'a> Merger<'a> {
     }
 
     fn parts<T>(&self, read: impl Fn(&'a Summary) -> Option<T>) -> Vec<Part<'a, T>> {
-        let part =
-            |(site, summary): &'a Site| Some(Part { site, rows: summary.rows.max(1), holds: read(summary)? });
+        let part = |(site, summary): &'a Site| {
+            Some(Part { site, rows: summary.rows.max(1), noise: summary.noise, holds: read(summary)? })
+        };
         self.sites.iter().filter_map(part).collect()
     }
 
@@ -116,7 +126,7 @@ impl<'a> Merger<'a> {
         let scales =
             all(&parts, |label| if let Target::Value(scale) = label.holds { Some(scale) } else { None });
         let holds = match (classes, scales) {
-            (Some(classes), _) => Target::Classes(self.words(name, &classes, Schema::MAX_WORDS)),
+            (Some(classes), _) => Target::Classes(self.classes(name, &classes)?),
             (_, Some(scales)) => Target::Value(self.scale(name, &scales, false)),
             _ => {
                 let sites = names_of(&parts, |label| matches!(label.holds, Target::Classes(_)));
@@ -127,6 +137,41 @@ impl<'a> Merger<'a> {
             }
         };
         Ok(Label { name: name.into(), holds })
+    }
+
+    /// The classes of the label. A small site's `(other)` is no class if it stands for those that other sites name.
+    fn classes(&mut self, name: &str, parts: &[Part<'_, &Vec<String>>]) -> Result<Vec<String>, String> {
+        let named = |classes: &[String]| -> Vec<String> {
+            classes.iter().filter(|class| *class != Schema::OTHER).cloned().collect()
+        };
+        let mut classes = self.words(name, parts, Schema::MAX_WORDS);
+        let (all, lists) =
+            (named(&classes).len(), parts.iter().map(|part| named(part.holds)).collect::<Vec<_>>());
+        let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
+        let has_only = |numbers: bool| {
+            lists.iter().any(|list| {
+                !list.is_empty() && list.iter().all(|class| Cell::Text(class).is_value() == numbers)
+            })
+        };
+        if all > longest && (longest == 2 || has_only(true) && has_only(false)) {
+            let each: Vec<String> =
+                parts.iter().map(|part| format!("{} in {}", some(part.holds), part.site)).collect();
+            return Err(format!(
+                "the label {name} seems to be coded in two ways: {}. Summarize and join with --map {name}:OWN=VALUE for each value that \
+                 differs. If these are {all} classes, let one site name them all with `summarize --classes`",
+                each.join("; ")
+            ));
+        }
+        let has_more = parts.iter().any(|part| part.holds.len() > all);
+        if !has_more && all >= 2 && (all == 2 || all == longest) {
+            classes.truncate(all);
+        } else if classes.len() > all {
+            self.lines.push(format!(
+                "{name}: classes that no site names are learned as {}; `summarize --classes` names them",
+                Schema::OTHER
+            ));
+        }
+        Ok(classes)
     }
 
     fn column(&mut self, name: &str) -> Result<Option<Kind>, String> {
@@ -148,6 +193,10 @@ impl<'a> Merger<'a> {
                 )),
             };
         }
+        if let ([], [first, ..]) = (&parts[..], &left_out[..]) {
+            self.lines.push(format!("{name} is left out, because no site describes it: {}", first.holds));
+            return Ok(None);
+        }
         let absent =
             self.parts(|summary| (kind(summary).is_none() && reason(summary).is_none()).then_some(()));
         if !absent.is_empty() {
@@ -164,7 +213,13 @@ impl<'a> Merger<'a> {
         let words = all(&parts, |kind| if let Kind::Category(words) = kind { Some(words) } else { None });
         Ok(match (words, all(&parts, |kind| kind.scale().filter(|_| kind.is_date() == is_date))) {
             (Some(words), _) => {
+                let listed: Vec<usize> = words.iter().map(|part| part.holds.len()).collect();
                 let words = self.words(name, &words, LISTED);
+                if listed.iter().all(|own| *own > 1 && 2 * own <= words.len()) {
+                    self.lines.push(format!(
+                        "{name} may be coded in two ways; --map {name}:OWN=VALUE gives a value another name"
+                    ));
+                }
                 self.lines.extend(
                     (words.len() < 2).then(|| format!("{name} is left out, because it has one value")),
                 );
@@ -215,11 +270,33 @@ impl<'a> Merger<'a> {
             .collect()
     }
 
+    /// Leaves out noisy statistics that are far from those of the site with the median scale, by rows.
+    fn plausible<'p>(&mut self, name: &str, parts: &'p [Part<'p, Scale>]) -> Vec<&'p Part<'p, Scale>> {
+        let mut varied: Vec<_> = parts.iter().filter(|part| part.holds.spread > 0.0).collect();
+        varied.sort_by(|a, b| a.holds.spread.total_cmp(&b.holds.spread));
+        let mut rest = varied.iter().map(|part| part.rows as f64).sum::<f64>() / 2.0;
+        let typical = varied.into_iter().find(|part| {
+            rest -= part.rows as f64;
+            rest <= 0.0
+        });
+        let Some(Part { site: typical_site, holds: typical, .. }) = typical else {
+            return parts.iter().collect();
+        };
+        let (far, near): (Vec<_>, Vec<_>) = parts.iter().partition(|Part { noise, holds, .. }| {
+            *noise && holds.spread.max((holds.middle - typical.middle).abs()) > IMPLAUSIBLE * typical.spread
+        });
+        self.lines.extend(far.iter().map(|Part { site, .. }| {
+            format!("{name} in {site} is far from {name} in {typical_site}, so its scale is not used. Unless that site has few values, check its unit")
+        }));
+        near
+    }
+
     /// The mean and the standard deviation of the pooled rows.
     fn scale(&mut self, name: &str, parts: &[Part<'_, Scale>], is_date: bool) -> Scale {
+        let parts = self.plausible(name, parts);
         let rows: f64 = parts.iter().map(|part| part.rows as f64).sum();
         let mean = |of: &dyn Fn(f64, f64) -> f64| {
-            let term = |part: &Part<'_, Scale>| {
+            let term = |part: &&Part<'_, Scale>| {
                 part.rows as f64 * of(part.holds.middle.into(), part.holds.spread.into())
             };
             parts.iter().map(term).sum::<f64>() / rows
@@ -238,7 +315,11 @@ impl<'a> Merger<'a> {
             self.lines.push(format!("{name} is {one}, and {other}; check its unit"));
         }
         for part in parts.iter().filter(|part| part.holds.spread == 0.0 && spread > 0.0) {
-            self.lines.push(format!("{name} is {} in every row of {}", text(part.holds.middle), part.site));
+            self.lines.push(format!(
+                "{name} is {} in all or nearly all rows of {}",
+                text(part.holds.middle),
+                part.site
+            ));
         }
         rounded(middle, spread)
     }
@@ -269,75 +350,5 @@ impl<'a> Merger<'a> {
                 if sites.len() > 2 { "; `new --equal-weights` hides more" } else { "" }
             ));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn site(name: &str, rows: u64, columns: &[(&str, Kind)]) -> Site {
-        let columns =
-            columns.iter().map(|(name, holds)| Column { name: (*name).into(), holds: holds.clone() });
-        let label =
-            Label { name: "y".into(), holds: Target::Classes(vec!["ill".into(), format!("well at {name}")]) };
-        let schema = Schema { label, gaps: Gaps::Filled, columns: columns.collect(), balanced: false };
-        (
-            name.into(),
-            Summary { rows, noise: false, left_out: BTreeMap::new(), quantiles: BTreeMap::new(), schema },
-        )
-    }
-
-    fn number(middle: f32, spread: f32) -> Kind {
-        Kind::Number(Scale { middle, spread })
-    }
-
-    fn words(words: &[&str]) -> Kind {
-        Kind::Category(words.iter().map(|word| (*word).into()).collect())
-    }
-
-    #[test]
-    fn scales_are_pooled_categories_are_joined_and_differences_are_named() {
-        let a = [
-            ("age", number(40.0, 30.0)),
-            ("ward", words(&["north"])),
-            ("zip", number(1.0, 1.0)),
-            ("bmi", number(25.0, 4.0)),
-        ];
-        let b =
-            [("Age", number(120.0, 30.0)), ("ward", words(&["North", "south"])), ("zip", words(&["a", "b"]))];
-        let (schema, lines) = merge(&[site("a", 100, &a), site("b", 100, &b)]).unwrap();
-        // The variance is that within the sites plus that between them: 30^2 + 40^2.
-        let columns: Vec<_> =
-            schema.columns.iter().map(|column| (column.name.as_str(), column.holds.clone())).collect();
-        assert_eq!(columns, [("age", number(80.0, 50.0)), ("ward", words(&["north", "south"]))]);
-        assert_eq!(schema.outputs(), 3);
-        for expected in [
-            "ward: only b lists south",
-            "zip is left out, because its type",
-            "bmi is left out, because b has no",
-        ] {
-            assert!(lines.iter().any(|line| line.starts_with(expected)), "{expected}: {lines:?}");
-        }
-    }
-
-    #[test]
-    fn another_unit_a_dominant_site_and_a_missing_group_column_are_reported() {
-        let weight =
-            |name, rows, factor: f32| site(name, rows, &[("weight", number(75.0 * factor, 15.0 * factor))]);
-        let (_, lines) =
-            merge(&[weight("a", 1000, 1.0), weight("b", 10_000, 2.2), weight("c", 50, 1.0)]).unwrap();
-        assert!(
-            lines.contains(&"weight is 75 ± 15 in a, and 165 ± 33 in b; check its unit".into()),
-            "{lines:?}"
-        );
-        assert!(
-            lines.iter().any(|line| line.starts_with("b has 99.5% of the rows outside of a")),
-            "{lines:?}"
-        );
-        let grouped = site("b", 10, &[("weight", number(1.0, 1.0)), ("patient", Kind::Group)]);
-        assert!(
-            merge(&[weight("a", 10, 1.0), grouped]).unwrap_err().contains("not in a; summarize with --group")
-        );
     }
 }

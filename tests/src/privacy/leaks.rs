@@ -1,0 +1,126 @@
+//! Nothing about fewer than ten records reaches another site.
+
+use std::path::Path;
+
+use super::{BUDGET, Site, await_phrase, labs};
+
+const NUMBER: f64 = 739_154.0;
+const WORD: &str = "zellweger";
+
+/// One patient has this `number` as an outlier, as the only dose and as the only titre, and a name and a diagnosis of their own.
+fn planted(first: u64, number: f64) -> String {
+    let row = |(at, row): (usize, &str)| match at {
+        0 => format!("level,dose,titre,diagnosis,{row}\n"),
+        1 | 2 => format!("{number},{number},{number},{WORD},{WORD}{row}\n"),
+        _ => format!("{}.5,0,,{},{row}\n", at % 40, ["flu", "cold"][at % 2]),
+    };
+    labs(first..first + 200, 2, false).lines().enumerate().map(row).collect()
+}
+
+/// Fails if a file at or below this path has the word or the number, as text or as a float.
+fn assert_clean(path: &Path) {
+    if path.is_dir() {
+        return std::fs::read_dir(path).unwrap().for_each(|entry| assert_clean(&entry.unwrap().path()));
+    }
+    let bytes = if path.is_file() { std::fs::read(path).unwrap() } else { Vec::new() };
+    // Four bytes, or six digits, would also occur by chance in signatures and hashes.
+    let is_manifest = path.file_name().unwrap().to_string_lossy().starts_with("manifest");
+    let short = is_manifest.then(|| (NUMBER as f32).to_le_bytes().to_vec());
+    for secret in
+        [WORD.into(), format!("{NUMBER}.").into_bytes(), NUMBER.to_le_bytes().into()].into_iter().chain(short)
+    {
+        assert!(
+            !bytes.windows(secret.len()).any(|window| window == secret),
+            "{} has {secret:?}",
+            path.display()
+        );
+    }
+}
+
+#[test]
+fn a_summary_and_a_manifest_do_not_depend_on_a_planted_value() {
+    let site = Site::new();
+    let shared = [NUMBER, 437.0].map(|number| {
+        std::fs::write(&site.table, planted(0, number)).unwrap();
+        site.run(&format!("summarize TABLE --group patient --out {}", site.file("a.toml"))).done();
+        let manifest = site.run("new ward --data TABLE --private --group patient --missing fill --print-manifest --seed 1 --model mlp");
+        std::fs::read_to_string(site.file("a.toml")).unwrap() + &manifest.done()
+    });
+    assert_eq!(shared[0], shared[1]);
+    assert!(shared[0].contains("flu") && !shared[0].contains(WORD));
+    std::fs::write(&site.table, planted(0, NUMBER)).unwrap();
+    site.run(&format!("summarize TABLE --group patient --privacy-budget 8 --out {}", site.file("a.toml")))
+        .done();
+    assert_clean(Path::new(&site.file("a.toml")));
+}
+
+#[test]
+fn no_kind_of_session_on_tables_stores_a_planted_value_at_another_site() {
+    for (settings, flags) in [
+        ("", ""),
+        ("--method fedcompass", ""),
+        ("--secure-aggregation", ""),
+        ("", BUDGET),
+        ("", "--privacy-budget 8"),
+    ] {
+        let [creator, joiner] = [0, 200].map(|first| Site::with(&planted(first, NUMBER)));
+        let other = Site::with(&planted(400, 0.0).replace(WORD, "flu"));
+        let settings = format!("--group patient --missing fill --stop-at 2000 {settings}");
+        creator.train_with(&[&joiner, &other], &settings, &format!("--keep-history {flags}"));
+        assert_clean(&other.dir);
+    }
+}
+
+#[test]
+fn a_session_on_texts_stores_no_planted_word_at_another_site_and_weighs_sites_by_their_samples() {
+    let [north, south] = [Site::new(), Site::new()];
+    std::fs::write(
+        north.file("notes.txt"),
+        format!("{WORD} {NUMBER}. ") + &"The patient is well. ".repeat(600),
+    )
+    .unwrap();
+    std::fs::write(south.file("notes.txt"), "The patient is ill.. ".repeat(200)).unwrap();
+    let new = format!(
+        "new ward --private --model gpt:1-1-16-8 --min-sites 2 --stop-at 9000 --data {}",
+        north.file("notes.txt")
+    );
+    let mut creator = north.start(&new);
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
+    south
+        .run(&format!(
+            "join {invitation} --keep-history --least-step 20000 --data {}",
+            south.file("notes.txt")
+        ))
+        .done();
+    assert_eq!(creator.wait(), Some(0));
+    assert_clean(&south.dir);
+    let rounds = south.rounds();
+    assert!(!rounds.is_empty());
+    for counted in rounds {
+        let of = |site: &Site, field: &str| {
+            counted.iter().find(|one| one["member"] == site.key()).unwrap()[field].as_f64().unwrap()
+        };
+        assert!(
+            (of(&north, "applied_weight") / of(&south, "applied_weight") - 3.0).abs() < 0.05,
+            "{counted:?}"
+        );
+        assert_eq!(of(&north, "tokens"), of(&south, "tokens"));
+    }
+}
+
+#[test]
+fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_updates() {
+    // The second has about 30 validation rows, but of three patients.
+    let [large, small, tiny] = [(0..300, 1), (300..330, 10), (330..338, 10)]
+        .map(|(patients, visits)| Site::with(&labs(patients, visits, false)));
+    let (creator, invitation) = large.create("--group patient --min-sites 3 --stop-at 3000");
+    let [joiner, mut refused] =
+        [&small, &tiny].map(|site| site.start(&format!("join {invitation} --data TABLE")));
+    await_phrase(&mut refused, "an update from fewer than 10 needs --privacy-budget");
+    [creator, joiner, refused].iter_mut().for_each(|node| assert_eq!(node.wait(), Some(0)));
+    let sent = |site: &Site| {
+        let audit = site.last_line("audit ward");
+        (audit["updates"] != 0, !audit["metrics"].as_array().unwrap().is_empty())
+    };
+    assert_eq!([&large, &small, &tiny].map(sent), [(true, true), (true, false), (false, false)]);
+}
