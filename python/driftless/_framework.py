@@ -12,6 +12,7 @@ from torch import nn
 from driftless import _peer
 from driftless._errors import DriftlessError
 from driftless._loader import sampler_of
+from driftless._optimizers import Optimizers
 
 Self = TypeVar("Self", bound="Callback")
 
@@ -21,7 +22,7 @@ class Run:
     """What a framework is about to train."""
 
     model: nn.Module
-    optimizers: _peer.Optimizers
+    optimizers: Optimizers
     loader: Any
     # The samples of one optimizer step on one rank.
     batch: int

@@ -19,11 +19,10 @@ from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
 from driftless._loader import Epochs, Indices, Loader, options_of
 from driftless._member import Member
+from driftless._optimizers import Optimizers, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
-
-Optimizers = torch.optim.Optimizer | Sequence[torch.optim.Optimizer]
 
 
 def create(
@@ -48,7 +47,7 @@ def create(
     `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
     """
     Peer._close_abandoned(name, options)
-    group, (model, optimizers) = Group(), _unwrapped(model, optimizer)
+    group, (model, optimizers) = Group(), without_wrappers(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze)
     parameters.share(shared_buffers)
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
@@ -72,29 +71,11 @@ def join(
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
     """
     Peer._close_abandoned(invitation, options)
-    model, optimizers = _unwrapped(model, optimizer)
+    model, optimizers = without_wrappers(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze)
     parameters.share(shared_buffers)
     peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
     return peer._registered(invitation, options)
-
-
-def _unwrapped(model: nn.Module, optimizers: Optimizers) -> tuple[nn.Module, list[torch.optim.Optimizer]]:
-    """Accelerate and Lightning wrap an optimizer, and Opacus wraps the model too."""
-    listed = optimizers if isinstance(optimizers, Sequence) else [optimizers]
-    inner = [getattr(one, "optimizer", one) for one in listed]
-    # A session that was given Opacus's model with the original optimizer keeps the wrapper in its tensors' names.
-    if any(hasattr(one, "original_optimizer") for one in inner):
-        model = getattr(model, "_module", model)
-    return model, [getattr(one, "original_optimizer", one) for one in inner]
-
-
-def _settings(optimizer: torch.optim.Optimizer) -> str:
-    """An optimizer's type and its main hyperparameters, before any scheduler has changed them."""
-    groups = ({**group, "lr": group.get("initial_lr", group.get("lr"))} for group in optimizer.param_groups)
-    names = ("lr", "max_lr", "weight_decay", "betas", "momentum")
-    each = (", ".join(f"{name}={group[name]}" for name in names if name in group) for group in groups)
-    return f"{type(optimizer).__name__}({'; '.join(each)})"
 
 
 class Peer:
@@ -126,7 +107,7 @@ class Peer:
         try:
             member.adopt(parameters, optimizers)
             script = {
-                "optimizer": " and ".join(map(_settings, optimizers)),
+                "optimizer": " and ".join(map(settings_of, optimizers)),
                 "initial weights": fingerprint(next(iter(parameters.trained.values()))),
             }
             was_complete = group.lead(lambda: member.has_ended or _opening.is_complete(member.node))

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::{Batch, Corpus, Data, evaluate};
+use driftless_protocol::agreed::manifest::Gaps;
 use driftless_protocol::agreed::state::State;
 use driftless_tables::{Reading, Sheet};
 use serde_json::json;
@@ -185,7 +186,9 @@ pub(crate) fn reader_of(
     output: Output,
 ) -> Result<TableReader, CommandError> {
     let trained = TableSettings::read(&offline.folder)?;
-    let settings = TableSettings { missing: settings.missing.or(trained.missing), ..settings.clone() };
+    // A site that has dropped incomplete rows from training may still want them predicted.
+    let filled = trained.missing.filter(|gaps| *gaps == Gaps::Filled);
+    let settings = TableSettings { missing: settings.missing.or(filled), ..settings.clone() };
     let mut reader = TableReader::new(&offline.charter.manifest, &settings).ok_or_else(no_schema)?;
     if let Some(first) = files.first().filter(|_| !trained.renamed.is_empty() || !trained.mapped.is_empty()) {
         let as_written =

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use driftless_compute::Data;
+use driftless_compute::{Batch, Data};
 use driftless_protocol::agreed::manifest::{Bins, Kind, Scale, Schema};
 use driftless_protocol::model::Model;
 
@@ -17,11 +17,15 @@ use crate::terminal::output::Output;
 
 /// The MLP is the default from so many training rows at all sites, for classes and for a numeric label, ...
 const MANY_ROWS: [u64; 2] = [2500, 9000];
-/// ... or from so many at the creator, if those of the others are unknown.
+/// ... if so many of them are probably not of the commonest class.
+const MANY_CASES: f64 = 250.0;
+/// If the rows of the other sites are unknown, the creator needs this many.
 const MANY_OWN_ROWS: u64 = 1000;
 /// With fewer, it must have at most this share of the linear model's loss on the creator's validation rows, ...
 const CLEARLY_BETTER: f64 = 0.8;
-/// ... of which there must be this many.
+/// ... gain this share of the base rate's loss, since the ratio of two tiny losses is mostly chance, ...
+const MIN_GAIN: f64 = 0.03;
+/// ... and be judged on this many rows.
 const MIN_VALIDATED: u64 = 20;
 /// A linear model keeps its bins if it removes this share of the base rate's loss. Otherwise they would fit the label's noise.
 const WELL_EXPLAINED: f64 = 0.5;
@@ -45,12 +49,23 @@ pub(super) fn default_model(
             .map_err(NodeError::from)?)
     };
     let many = MANY_ROWS[usize::from(reader.schema.outputs() == 1)];
+    let has_enough = || -> Result<bool, CommandError> {
+        let Some(rows) = all_rows else { return Ok(own_rows >= MANY_OWN_ROWS) };
+        Ok(rows >= many
+            && (reader.schema.outputs() == 1
+                || rows as f64 * share_of_cases(&reader.open(data)?) >= MANY_CASES))
+    };
     let reason = match budget.map(|budget| budget.unit) {
         Some(Unit::Record) => "which suffers least from noise",
         Some(Unit::Site) => return Ok(mlp),
-        None if all_rows.map_or(own_rows >= MANY_OWN_ROWS, |rows| rows >= many) => return Ok(mlp),
+        None if has_enough()? => return Ok(mlp),
         None => match measure(linear(&reader.schema)?)?.zip(measure(mlp)?) {
-            Some((of_linear, of_mlp)) if of_mlp.loss <= CLEARLY_BETTER * of_linear.loss => return Ok(mlp),
+            Some((of_linear, of_mlp))
+                if of_mlp.loss <= CLEARLY_BETTER * of_linear.loss
+                    && explained(&of_mlp) >= explained(&of_linear) + MIN_GAIN =>
+            {
+                return Ok(mlp);
+            }
             measured
                 if reader.schema.has_bins()
                     && measured
@@ -65,6 +80,16 @@ pub(super) fn default_model(
     };
     output.note(&format!("note: the model is linear, {reason}; --model mlp trains an MLP"));
     linear(&reader.schema)
+}
+
+/// The share of the training rows that are not of the commonest class, less its standard error.
+fn share_of_cases(data: &Data) -> f64 {
+    let Data::Rows(table) = data else { return 0.0 };
+    let Batch::Rows { labels, .. } = table.rows(0..table.training_rows() as usize) else { return 0.0 };
+    let mut counts = vec![0; table.shape().classes];
+    labels.iter().for_each(|class| counts[*class as usize] += 1);
+    let cases = (labels.len() - counts.into_iter().max().unwrap_or(0)) as f64;
+    (cases - cases.sqrt()) / labels.len() as f64
 }
 
 /// R², or McFadden's pseudo-R² for classes.

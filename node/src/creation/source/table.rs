@@ -25,11 +25,12 @@ use crate::terminal::output::Output;
 
 /// Without an end, the learning rate schedule lasts at least this many epochs.
 const EPOCHS: u64 = 4;
-/// The period of a linear model between sites, with up to two outputs and with more.
+/// The period of a linear model between sites, for a numeric label and for classes.
 const LINEAR_PERIODS: [u32; 2] = [24, 6];
-/// With DP-SGD, a numeric label and groups get these shares of the learning rate. Their clipping norms grow, and the noise with them.
-const NOISY_REGRESSION: f32 = 0.04;
-const NOISY_GROUPS: f32 = 0.4;
+/// With DP-SGD, the learning rate of a numeric label is multiplied by this. A squared error converges soon, and shorter steps average more noise.
+const NOISY_REGRESSION: f32 = 0.2;
+/// That of classes with groups is multiplied by this. Large groups are clipped at first, so a rare class's risk would not fall far enough.
+const NOISY_GROUPS: f32 = 2.5;
 /// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
 const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
@@ -232,7 +233,7 @@ fn preset(
         // Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
         (typed.method, typed.period) = (
             Some(MethodName::FedAvg),
-            typed.period.or(Some(LINEAR_PERIODS[usize::from(schema.outputs() > 2)])),
+            typed.period.or(Some(LINEAR_PERIODS[usize::from(schema.outputs() > 1)])),
         );
         // The usual schedule suffices for about ten classes.
         long = long.max(usual.training.budget_tokens * (schema.outputs() as u64 / 10).min(4));
