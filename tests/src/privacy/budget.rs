@@ -4,14 +4,16 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Site, assert_refused, await_phrase};
+use super::{Site, assert_refused, await_phrase, patients};
 
 /// k/32 + sqrt(2 k ln 1e5)/4 is 2.839 for 5 updates and 3.126 for 6.
 const FIVE_UPDATES: &str = "--privacy-budget 3 --privacy-noise 4";
 
 #[test]
 fn a_budget_waits_for_a_second_site_and_is_spent_once() {
-    let [ward, other, restored] = [(); 3].map(|()| Site::new());
+    // Metrics need ten validation rows.
+    let [ward, other, restored] =
+        [(); 3].map(|()| Site::with(&patients(["age", "dose", "risk"], 0..400, 40)));
     let (mut creator, _) = ward.create(&format!("--start-with 1 {FIVE_UPDATES}"));
     await_phrase(&mut creator, "the only member");
     assert_eq!(ward.last_line("audit ward")["released"], 0);
