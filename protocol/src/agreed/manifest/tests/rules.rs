@@ -104,7 +104,9 @@ fn no_flipped_byte_of_an_extended_manifest_is_accepted() {
 #[test]
 fn rules_7_do_what_rules_6_do() {
     let none = Features::default();
-    assert_eq!([open(RULES).features(), table(TABLE_RULES).features(), other().features()], [none; 3]);
+    let site_weight = Some(crate::agreed::manifest::Weight::Equal);
+    assert_eq!([open(RULES).features(), other().features()], [none; 2]);
+    assert_eq!(table(TABLE_RULES).features(), Features { site_weight, ..none });
     assert_eq!(
         Manifest { rules: TABLE_RULES, ..other() }.features(),
         Features { closed: true, revocations: true, ..none }
@@ -116,6 +118,7 @@ fn rules_7_do_what_rules_6_do() {
         validation: true,
         early_stopping: true,
         record_privacy: true,
+        site_weight,
         ..strict
     };
     let of_open = Features { chunk_clipping: true, spot_checks: true, token_datasets: true, ..strict };
