@@ -78,8 +78,8 @@ impl Budget {
         self.with_clip_for(manifest.data.schema().filter(|_| manifest.features().extensions))
     }
 
-    /// How an open clipping norm may grow. The default covers a row of two classes, and half a row of more. Nothing bounds the error
-    /// of a measurement, or the number of rows in a group.
+    /// How far the clipping norm may adapt, unless the user has set it. The default is a misclassified row's gradient norm with two classes,
+    /// and half of that with more. Nothing bounds the error of a numeric label, or the number of rows in a group.
     pub(super) fn growth(&self, manifest: &Manifest) -> Option<Growth> {
         let schema =
             manifest.data.schema().filter(|_| self.is_clip_open && manifest.features().extensions)?;

@@ -1,7 +1,7 @@
 //! The gradient of DP-SGD (Abadi et al. 2016, arXiv 1607.00133): Poisson sampling, clipping of each record, and Gaussian noise.
 //!
 //! Clipping biases a model against the records that it shortens, such as expensive or often readmitted patients. The clipping norm can
-//! therefore grow until only a few records are clipped, as in Andrew et al. 2021 (arXiv 1905.03871). Their number is one more coordinate
+//! therefore grow until only a few records are clipped (adaptive clipping). Their number is one more coordinate
 //! of the same noisy sum, and takes its share of a clipped record's norm, so it costs no further budget.
 
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure};
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::Terms;
 
 /// What a clipped record adds to the coordinate that counts them, in units of the clipping norm.
-const COUNTED: f64 = 0.5;
+const COUNT_WEIGHT: f64 = 0.5;
 /// The norm settles where the number of clipped records is this many standard deviations of that count over a whole run. At an epsilon of
 /// 8, that is fewer than three records.
-const TARGET: f64 = 2.0;
+const TARGET_DEVIATIONS: f64 = 2.0;
 /// The largest increase of the norm's logarithm in one step.
 const MAX_INCREASE: f64 = 0.1;
 
@@ -54,7 +54,7 @@ impl DpSgd {
         let records = engine.records().ok_or_else(unsupported)?;
         let gaps =
             Geometric::new(self.sampling_rate).map_err(|error| EngineFailure::Other(error.to_string()))?;
-        let (factor, counted) = self.growth.map_or((1.0, 0.0), |growth| (growth.factor, COUNTED));
+        let (factor, counted) = self.growth.map_or((1.0, 0.0), |growth| (growth.factor, COUNT_WEIGHT));
         let clip = self.terms.clip * factor;
         let (mut sum, mut one) = (vec![0.0_f64; into.len()], vec![0.0; into.len()]);
         let (mut losses, mut sampled, mut clipped) = (0.0, 0_u32, 0_u32);
@@ -77,7 +77,7 @@ impl DpSgd {
         if let Some(Growth { factor, limit }) = &mut self.growth {
             let (count, steps) =
                 (f64::from(clipped) * counted / self.terms.noise + normal(), self.steps.max(1) as f64);
-            *factor = (*factor * (count / steps.sqrt() - TARGET / steps).min(MAX_INCREASE).exp())
+            *factor = (*factor * (count / steps.sqrt() - TARGET_DEVIATIONS / steps).min(MAX_INCREASE).exp())
                 .min(*limit)
                 .max(1.0);
         }

@@ -65,7 +65,7 @@ impl<E: Engine> Gate<E> {
             WorkDone::Encoded { .. } | WorkDone::Measured { .. }
                 if let Some(reason) = self.site.too_few() =>
             {
-                return WorkDone::Failed(EngineFailure::Spent(reason));
+                return WorkDone::Failed(EngineFailure::Other(reason));
             }
             WorkDone::Encoded { slot, bytes } => {
                 let (hash, bytes) = (Some(Hash::of(bytes)), bytes.len() as u64);

@@ -31,7 +31,7 @@ pub(crate) struct Site {
 }
 
 /// The size of a site's dataset. A record is a row, or all rows of one group.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct DatasetSize {
     pub training_rows: u64,
     pub training_records: u64,
