@@ -71,16 +71,16 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     ];
     let numbers =
         ["--tokens", "40000", "--batch", "2", "--learning-rate", "2e-2", "--threads", "1", "--peers", "2"];
-    let mut creator = Running::start([&new[..], &numbers, &["--listen", "127.0.0.1:0"]].concat());
+    let mut creator =
+        Running::start([&new[..], &numbers, &["--min-members=2", "--listen=127.0.0.1:0"]].concat());
     let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut member = Running::start(["join", &invitation, "--dir", &at("member"), "--listen", "127.0.0.1:0"]);
-    // The creator may finish its schedule before the other peer joins.
-    let learned = |line: &Value| {
-        line["event"] == "block"
-            && line["counted"] == 2
-            && line["tokens"].as_u64().is_some_and(|tokens| tokens > 40_000)
-    };
-    creator.until("a block that counts both", learned);
+    for peer in [&mut creator, &mut member] {
+        peer.until("the last block", |line| {
+            line["event"] == "block" && line["tokens"].as_u64() >= Some(40_000)
+        });
+    }
+    assert!(creator.events("block").any(|block| block["counted"] == 2));
     [&creator, &member].iter().for_each(|peer| peer.signal(2));
     assert_eq!((creator.wait(), member.wait()), (Some(0), Some(0)));
 

@@ -24,9 +24,9 @@ fn a_slow_site_is_in_every_round_with_the_weight_of_its_rows() {
 fn a_site_that_stops_early_is_named_at_the_end_by_status_and_in_the_model_card() {
     let [north, south] = [0..200, 200..400].map(|patients| Site::with(&labs(patients, 1, false)));
     let (mut creator, invitation) = north.create("--min-sites 2 --tokens 6000 --period 12");
+    let named = format!("site {} was counted in 2 of", &south.key()[..8]);
     // This budget lasts for two updates.
     let _joiner = south.start(&format!("join {invitation} --data TABLE --privacy-budget 2"));
-    let named = format!("site {} was counted in 2 of", &south.key()[..8]);
     await_phrase(&mut creator, &named);
     assert!(north.run("status ward").done().contains(&named));
     north.run(&format!("export ward --out {}", north.file("model"))).done();
