@@ -319,7 +319,7 @@ impl Context {
     }
 
     /// Queues an extended output. The oldest is dropped if the driver does not take them.
-    pub fn extend(&mut self, output: ExtendedOutput) {
+    pub fn output_extended(&mut self, output: ExtendedOutput) {
         if self.extended.len() == MAX_EXTENDED {
             self.extended.pop_front();
         }

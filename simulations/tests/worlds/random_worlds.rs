@@ -63,6 +63,14 @@ fn a_voter_with_a_slow_uplink_does_not_stall_timed_rounds() {
     assert_eq!(try_out(&Draw::new(779)), Ok(()));
 }
 
+/// It pushed its update to all members, who were still waiting for it when the voters exited.
+#[test]
+fn a_contributor_with_a_slow_uplink_does_not_keep_others_from_the_last_block() {
+    for seed in [1_256, 1_725] {
+        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+    }
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {

@@ -1,11 +1,15 @@
 //! Pushes that go to all members while their contribution is announced already.
 
 use crate::agreed::block::Slot;
+use crate::agreed::charter::Charter;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::{Span, Time};
 use crate::session::collect::slots::COPIES;
 use crate::session::context::Context;
 use crate::session::event::Output;
+
+/// What round trips and a busy receiver may add to a push.
+const DELAYS: Span = Span::seconds(1);
 
 /// The running pushes, at most one for each stream.
 #[derive(Debug, Default)]
@@ -56,4 +60,11 @@ impl Broadcasts {
     pub(super) fn running(&self) -> impl Iterator<Item = &Broadcast> {
         self.0.iter()
     }
+}
+
+/// Whether a link is below the session's minimum bandwidth, if it `took` this long to push an update of a stream to the mirrors. A
+/// receiver takes a blob from one peer at a time, so all would wait for that link, even after the voters have the blob.
+pub(super) fn is_too_slow(Charter { manifest, lengths, .. }: &Charter, slot: Slot, took: Span) -> bool {
+    let bytes = manifest.method.usual_bytes(lengths[usize::from(slot.stream)]).saturating_mul(COPIES as u64);
+    took > Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)) + DELAYS
 }

@@ -61,7 +61,7 @@ impl Contribute {
         for (closing, counted) in block.closings().zip(counted) {
             let is_turn = closing.slot.stream == 0 && closing.slot.ordinal % every == every - 1;
             self.orders.save |= *counted && is_turn && cx.writes.checkpoints.is_due(now);
-            self.outgoing.closed(now, closing.slot, *counted);
+            self.outgoing.closed(now, &cx.charter, closing.slot, *counted);
         }
         self.drop_lost_contributions(cx);
     }

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::Contribute;
-use super::broadcasts::Broadcasts;
+use super::broadcasts::{Broadcasts, is_too_slow};
 use crate::agreed::block::{Announcement, Payload, Slot, Work as ClaimedWork};
 use crate::agreed::charter::Charter;
 use crate::agreed::coordination::base;
@@ -127,11 +127,12 @@ pub(in crate::session) struct Outgoing {
 
 impl Outgoing {
     /// A slot closed: what is not announced yet comes too late.
-    pub fn closed(&mut self, now: Time, slot: Slot, is_counted: bool) {
+    pub fn closed(&mut self, now: Time, charter: &Charter, slot: Slot, is_counted: bool) {
         if let Some(push) = self.broadcasts.end(|push| push.slot == slot) {
             self.note(push.lasts(now));
             self.is_slow = !is_counted;
-            self.dropped.extend((!is_counted).then_some(push.root));
+            let is_in_the_way = !is_counted || is_too_slow(charter, slot, push.lasts(now));
+            self.dropped.extend(is_in_the_way.then_some(push.root));
         }
         match self.own.iter().find(|own| own.slot() == slot).map(|own| (own, &own.stage)) {
             Some((own, Stage::Announced(_))) => self.waited = now.since(own.since),
@@ -353,6 +354,7 @@ impl Contribute {
         // A voter proposes what it has announced, so the other voters would wait for its slow link at each of its turns.
         let may_announce_first = match cx.other_voters().is_empty() {
             true => cx.is_voter(),
+            false if is_too_slow(&cx.charter, slot, self.outgoing.push_time(now)) => false,
             false => !(cx.is_voter() && self.outgoing.is_slow),
         };
         if cx.charter.manifest.pushes_to_all(contributors as usize) && may_announce_first {

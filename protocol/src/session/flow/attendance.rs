@@ -45,7 +45,7 @@ impl Session {
         let skipped = contribute.keep_time(now, cx);
         for slot in &skipped {
             collect.slots.skipped(cx.ground(), cx.me, *slot);
-            cx.extend(ExtendedOutput::Send(cx.other_voters(), ExtendedMessage::Skip(*slot)));
+            cx.output_extended(ExtendedOutput::Send(cx.other_voters(), ExtendedMessage::Skip(*slot)));
         }
         if !skipped.is_empty() {
             self.vote(now);
