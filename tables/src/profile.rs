@@ -137,7 +137,7 @@ pub fn column_values(
     let width = schema.columns.len() + 1;
     let (mut columns, mut groups) = (vec![Vec::new(); width], HashMap::new());
     // The rows without a group may all be of one subject.
-    let unknown = schema.columns.iter().any(|column| column.holds == Kind::Group).then_some(0);
+    let unknown = schema.group_column().map(|_| 0);
     each_row(paths, schema, reading, true, &mut |row| {
         // For each column, the number of the group's values so far, and the index of the drawn one.
         let mut draws = row
@@ -339,7 +339,7 @@ impl<'s> Profile<'s> {
     /// A warning if training rows cannot be split by the session's group column.
     #[must_use]
     pub fn ungrouped(&self) -> Option<String> {
-        let group = self.schema.columns.iter().find(|column| column.holds == Kind::Group)?;
+        let group = self.schema.group_column()?;
         let rows = count(self.ungrouped, "row");
         (self.ungrouped > 0).then(|| {
             format!("warning: {} is missing in {rows}; each of them is a group of its own", group.name)

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::agreed::manifest::{Kind, Schema};
+use driftless_protocol::agreed::manifest::Schema;
 
 use crate::encode::{Encoded, read_with_groups, short_hash};
 use crate::error::{TableError, count};
@@ -97,9 +97,7 @@ pub fn split(
 
 /// Record-level privacy protects a group only if all its rows are known to belong to it.
 pub(crate) fn check_groups(path: &Path, schema: &Schema, ungrouped: u64) -> Result<(), TableError> {
-    let Some(group) =
-        schema.columns.iter().find(|column| column.holds == Kind::Group).filter(|_| ungrouped > 0)
-    else {
+    let Some(group) = schema.group_column().filter(|_| ungrouped > 0) else {
         return Ok(());
     };
     let (name, rows) = (&group.name, count(ungrouped, "row"));

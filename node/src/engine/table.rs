@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, Table};
-use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
+use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
 use driftless_tables::{Profile, Reading, Repeats, TableError};
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +117,7 @@ impl TableReader {
 
     /// The number of records among the validation rows of the `table` that was opened from these files.
     pub(crate) fn validation_records(&self, files: &[PathBuf], table: &Table) -> Result<u64, TableError> {
-        Ok(match self.schema.columns.iter().any(|column| column.holds == Kind::Group) {
+        Ok(match self.schema.group_column().is_some() {
             true => self.profile(files, true)?.records.saturating_sub(table.records() as u64),
             false => table.validation_rows(),
         })

@@ -12,11 +12,13 @@
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
 //! | `log` | `audit.jsonl`: everything that left |
 //! | `site` | these three files while a session runs, and the ten-record rule for updates and metrics |
+//! | `exports` | the same rule for the metrics in an export |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
 mod budget;
 mod dp_sgd;
+pub(crate) mod exports;
 mod gate;
 mod ledger;
 pub(crate) mod log;
@@ -109,7 +111,7 @@ pub enum PrivacyError {
     )]
     BudgetStated(String),
     /// A file that has a budget would be sent to every peer.
-    #[error("{} has a privacy budget in this data folder, and this session would send it to every peer. Add --private, or else --no-privacy-budget", .0.display())]
+    #[error("{} has a privacy budget in this data folder, and this session would send it to every peer. Add --private. To share the file, give --no-privacy-budget in place of a budget", .0.display())]
     SharedFile(PathBuf),
     /// The method's updates are not independent releases.
     #[error(

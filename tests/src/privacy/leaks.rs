@@ -123,4 +123,12 @@ fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_upda
         (audit["updates"] != 0, !audit["metrics"].as_array().unwrap().is_empty())
     };
     assert_eq!([&large, &small, &tiny].map(sent), [(true, true), (true, false), (false, false)]);
+
+    // The large site gets a few of its 30 validation rows wrong.
+    large.run(&format!("export ward --out {}", large.file("model"))).done();
+    let read = |name: &str| std::fs::read_to_string(large.file(name)).unwrap();
+    let model: serde_json::Value = serde_json::from_str(&read("model/model.json")).unwrap();
+    let counts: Vec<Vec<u64>> = serde_json::from_value(model["held_out"]["confusion"].clone()).unwrap();
+    assert!(counts.iter().flatten().all(|rows| !(1..10).contains(rows)), "{counts:?}");
+    assert_eq!(read("model/README.md").contains("recall"), !counts.is_empty());
 }

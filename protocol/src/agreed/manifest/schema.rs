@@ -185,6 +185,11 @@ impl Schema {
         self.columns.iter().any(|column| matches!(column.holds, Kind::Binned(_)))
     }
 
+    /// The column that tells which rows are of one subject.
+    pub fn group_column(&self) -> Option<&Column> {
+        self.columns.iter().find(|column| column.holds == Kind::Group)
+    }
+
     /// The number of model inputs per row.
     pub fn inputs(&self) -> usize {
         self.columns.iter().map(|column| column.holds.inputs()).sum()

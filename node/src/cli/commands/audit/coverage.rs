@@ -1,6 +1,6 @@
 //! What a site's epsilon is about, and what has left the site beside it.
 
-use driftless_protocol::agreed::manifest::{Kind, Manifest};
+use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::privacy::summaries::{self, Written};
 use crate::privacy::{Ledger, PrivacyError};
@@ -30,11 +30,10 @@ impl Coverage {
             return Ok(Coverage { record: None, summaries, other_summaries, not_covered: Vec::new() });
         };
         let (schema, budget) = (manifest.data.schema(), ledger.budget());
-        let record =
-            schema.map(|schema| match schema.columns.iter().find(|column| column.holds == Kind::Group) {
-                Some(group) => format!("all rows with the same {}", group.name),
-                None => "one row".into(),
-            });
+        let record = schema.map(|schema| match schema.group_column() {
+            Some(group) => format!("all rows with the same {}", group.name),
+            None => "one row".into(),
+        });
         let describes = (is_creator && budget.schema_cost > 0.0) || !summaries.is_empty();
         let noisy_cost: f64 = summaries.iter().filter_map(|summary| summary.cost).map(|cost| cost.rho).sum();
         let items = [

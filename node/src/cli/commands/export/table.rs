@@ -6,7 +6,7 @@ use driftless_compute::Data;
 use driftless_output::OutputFolder;
 use driftless_tables::{MIN_RECORDS, Reading, onnx_as, output_name};
 use safetensors::tensor::{Dtype, TensorView};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
@@ -19,6 +19,7 @@ use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
+use crate::privacy::exports::reduced_metrics;
 use crate::terminal::output::Output;
 
 const MODEL: &str = "model.onnx";
@@ -58,8 +59,8 @@ pub(super) fn run(
             "note: this site has a privacy budget, so its validation metrics are left out of the export",
         );
     }
-    let (quality, uncertainty) =
-        rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor)).unzip();
+    let measured = rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor));
+    let (quality, lines) = measured.map(|measured| shown_metrics(offline, measured)).unzip();
     let class_shares = offline.charter.manifest.extensions().class_shares;
     let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     let put = |name: &str, bytes: &[u8]| {
@@ -77,7 +78,7 @@ pub(super) fn run(
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
     let credits = if has_credits { model_card::credits(offline) } else { String::new() };
-    put(CARD, (card(offline, quality.zip(uncertainty)) + &credits).as_bytes())?;
+    put(CARD, (card(offline, lines) + &credits).as_bytes())?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
@@ -90,6 +91,22 @@ pub(super) fn run(
         )
     });
     Ok(())
+}
+
+/// The metrics as JSON, and as lines of the model card.
+fn shown_metrics(offline: &Offline, (quality, uncertainty): (Quality, Uncertainty)) -> (Value, Vec<String>) {
+    let Some(figures) = reduced_metrics(&quality).filter(|_| offline.charter.manifest.data.is_private())
+    else {
+        return (json!(quality), [quality.lines(), uncertainty.lines()].concat());
+    };
+    let (mut object, mut lines) = (json!({ "classes": [], "confusion": [] }), Vec::new());
+    for (name, value) in figures {
+        object[name] = json!(value);
+        lines.extend(value.map(|value| format!("{name} {value:.3}")));
+    }
+    lines
+        .push(format!("The other metrics are left out, because they would show counts below {MIN_RECORDS}."));
+    (object, lines)
 }
 
 fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
@@ -105,15 +122,15 @@ fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
 }
 
 /// The model card.
-fn card(offline: &Offline, metrics: Option<(Quality, Uncertainty)>) -> String {
+fn card(offline: &Offline, metrics: Option<Vec<String>>) -> String {
     let manifest = &offline.charter.manifest;
     let schema = manifest.data.schema();
     let rows = if manifest.data.is_private() { "a private table at each site" } else { "a shared table" };
     let columns = schema.map(tables::lines).unwrap_or_default().join("\n");
     let opening = model_card::opening(offline, rows);
     let mut text = format!("{opening}\n## Columns\n\n```\n{columns}\n```\n");
-    if let Some((quality, uncertainty)) = metrics {
-        let lines = [quality.lines(), uncertainty.lines()].concat().join("\n");
+    if let Some(lines) = metrics {
+        let lines = lines.join("\n");
         text.push_str(&format!("\n## Metrics on one site's validation set\n\n```\n{lines}\n```\n"));
     }
     if schema.is_some_and(|schema| schema.balanced && schema.outputs() > 1) {
