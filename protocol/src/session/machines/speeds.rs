@@ -10,6 +10,8 @@ use crate::basics::time::Span;
 const MAX_MISSED: u16 = 2;
 /// A member that does most of the work alone gains nothing from shorter rounds, and would pay for each.
 const LONE_ROUND: Span = Span::seconds(2);
+/// Beside more members than this, a newcomer's idle time matters less than the traffic of shorter rounds.
+const FEW_MEMBERS: u32 = 4;
 /// Speeds are counted per this time.
 const UNIT: Span = Span::seconds(1000);
 
@@ -20,6 +22,8 @@ pub(in crate::session) struct Speeds {
     pub total: u64,
     /// The batches of the typical member: half of the work is done by members that are at least as fast.
     typical: u64,
+    /// See [`Speeds::effective_members`].
+    effective: f32,
     /// The time of the typical member's step.
     pub step: Span,
 }
@@ -53,10 +57,13 @@ impl Speeds {
             sum += steps * ranks;
             sum > total / 2
         });
+        let squares: f64 =
+            members.iter().map(|(steps, ranks)| (steps * ranks) as f64).map(|work| work * work).sum();
         let sharing = (members.len() as f64 / f64::from(charter.manifest.max_contributors)).max(1.0);
         typical.map_or(Speeds::default(), |(steps, ranks)| Speeds {
             total: (total as f64 / sharing) as u64,
             typical: steps * ranks,
+            effective: (total as f64 * total as f64 / squares) as f32,
             step: Span(UNIT.0 / steps),
         })
     }
@@ -66,13 +73,22 @@ impl Speeds {
         ((self.total + self.typical / 2) / self.typical.max(1)).max(1) as u32
     }
 
+    /// The steps of all members, divided by their mean if each is weighted by its steps. Averaging shortens the way that the parameters go
+    /// by this factor. It is rounded up to sixteenths, so that it seldom changes.
+    pub(in crate::session) fn effective_members(&self) -> f32 {
+        ((16.0 * self.effective).ceil() / 16.0).max(1.0)
+    }
+
     /// The least length of the next round, if it is set by time.
     pub(in crate::session) fn round(&self, charter: &Charter, control: &ControlPage) -> Option<Span> {
         // The result of a lone member with a seed must not depend on timing.
         let mut rounds = charter
             .timed_rounds(control)
             .filter(|_| !charter.features.repeatable || control.members.len() > 1)?;
-        if self.members() == 1 {
+        if self.members() <= FEW_MEMBERS && has_newcomer(charter, control) {
+            // It idles until it is selected, and has few samples until it is counted. It may be much faster than all others.
+            rounds.steps = 1;
+        } else if self.members() == 1 {
             rounds.time = rounds.time.max(LONE_ROUND);
         }
         let batch = f64::from(charter.manifest.training.batch) * charter.tokens_per_sample() as f64;
@@ -88,4 +104,10 @@ impl Speeds {
     pub(in crate::session) fn slot_time(&self, round: Span) -> Option<Span> {
         (self.total > 0).then(|| round + self.step.times(2))
     }
+}
+
+/// Whether an invited member has just joined, so that its speed is unknown.
+fn has_newcomer(charter: &Charter, control: &ControlPage) -> bool {
+    let is_new = |member: &Member| member.joined > 0 && member.speed == 0 && member.missed[0] <= MAX_MISSED;
+    charter.features.full_weights && control.members.iter().any(is_new)
 }

@@ -253,16 +253,17 @@ impl Training {
     /// The factor by which the learning rates follow the number of members. A slow one counts as a fraction of a member.
     fn crowd_factor(&self) -> f32 {
         let features = &self.charter.features;
-        let members = if features.growing_leases {
-            self.speeds.members().min(self.contributors)
-        } else {
-            self.contributors
+        let all = self.contributors as f32;
+        let [members, effective] = match features.growing_leases {
+            true => {
+                [self.speeds.members() as f32, self.speeds.effective_members()].map(|count| count.min(all))
+            }
+            false => [all; 2],
         };
         // The best rate falls with the root of the steps that one member takes in the whole session.
-        let retuning = features
-            .tuned_for
-            .map_or(1.0, |planned| (members as f32 / f32::from(planned)).sqrt().min(MAX_RETUNING));
-        retuning * members.min(features.rate_scaling.map_or(1, u32::from)) as f32
+        let retuning =
+            features.tuned_for.map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(MAX_RETUNING));
+        retuning * effective.min(features.rate_scaling.map_or(1.0, f32::from))
     }
 
     /// The steps after which this peer alone would complete the session. A script's scheduler may fail beyond them.
