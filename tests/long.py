@@ -320,6 +320,7 @@ PARTS = {
     "four-liars": Part("every liar is banned, and no honest peer", four_liars),
     "honest-members": Part("201 sessions long after convergence, without a ban", honest_members),
     "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),
+    "members": Part("no honest member slows a session down", lambda: run("python3", ROOT / "tests/members.py")),
     "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
     "billion-8": Part("counted share and rounds of 8 peers", lambda: billion(8, 60, 0.985, 1700)),
     "billion-64": Part("the same for 64 peers", lambda: billion(64, 25, 0.965, 400)),
