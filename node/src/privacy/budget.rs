@@ -4,7 +4,7 @@
 //! the updates with Rényi differential privacy at the best order (Mironov 2017, arXiv 1702.07476). Two datasets are neighbors
 //! if one has the site as a whole and the other does not.
 
-use driftless_protocol::agreed::manifest::{Kind, Manifest, Schema};
+use driftless_protocol::agreed::manifest::{Manifest, Schema};
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use rand::SeedableRng;
 use rand::rngs::{StdRng, SysRng};
@@ -84,7 +84,7 @@ impl Budget {
         let schema =
             manifest.data.schema().filter(|_| self.is_clip_open && manifest.features().extensions)?;
         let limit = match schema.outputs() {
-            _ if schema.columns.iter().any(|column| column.holds == Kind::Group) => MAX_GROWTH,
+            _ if schema.group_column().is_some() => MAX_GROWTH,
             1 => MAX_GROWTH,
             2 => return None,
             _ => 2.0,

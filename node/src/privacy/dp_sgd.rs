@@ -14,8 +14,11 @@ use super::Terms;
 /// What a clipped record adds to the coordinate that counts them, in units of the clipping norm.
 const COUNT_WEIGHT: f64 = 0.5;
 /// The norm settles where the number of clipped records is this many standard deviations of that count over a whole run. At an epsilon of
-/// 8, that is fewer than three records.
-const TARGET_DEVIATIONS: f64 = 2.0;
+/// 8, that is one or two records.
+const TARGET_DEVIATIONS: f64 = 1.0;
+/// The standard deviation that the count's noise gives the norm's logarithm over a whole run. With more, the norm adapts sooner, but
+/// one site's can also drift far up, and its noise with it.
+const DRIFT: f64 = 0.5;
 /// The largest increase of the norm's logarithm in one step.
 const MAX_INCREASE: f64 = 0.1;
 
@@ -77,9 +80,8 @@ impl DpSgd {
         if let Some(Growth { factor, limit }) = &mut self.growth {
             let (count, steps) =
                 (f64::from(clipped) * counted / self.terms.noise + normal(), self.steps.max(1) as f64);
-            *factor = (*factor * (count / steps.sqrt() - TARGET_DEVIATIONS / steps).min(MAX_INCREASE).exp())
-                .min(*limit)
-                .max(1.0);
+            let change = DRIFT * (count / steps.sqrt() - TARGET_DEVIATIONS / steps);
+            *factor = (*factor * change.min(MAX_INCREASE).exp()).min(*limit).max(1.0);
         }
         Ok((sampled > 0).then(|| losses / sampled as f32))
     }
