@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use driftless_presets::settings::wait_for_sites;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, EXTENSIBLE_RULES, Kind, Manifest, Preset, Rows, STRICT_RULES, Schema,
+    Admission, Data, EXTENSIBLE_RULES, Manifest, Preset, Rows, STRICT_RULES, Schema,
 };
 use driftless_protocol::method::{Clip, MethodName};
 use driftless_protocol::model::Model;
@@ -31,6 +31,8 @@ const LINEAR_PERIODS: [u32; 2] = [24, 6];
 const NOISY_REGRESSION: f32 = 0.2;
 /// That of classes with groups is multiplied by this. Large groups are clipped at first, so a rare class's risk would not fall far enough.
 const NOISY_GROUPS: f32 = 2.5;
+/// Without noise, that of a network with bins and two classes is multiplied by this, since its gradients are short.
+const TWO_CLASSES: f32 = 2.0;
 /// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
 const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
@@ -66,13 +68,12 @@ impl TableModel {
         // A tenth of the rows is for validation.
         let per_site =
             self.options.rows_per_site().filter(|_| private && is_newest).map(|rows| rows - rows / 10);
-        let model = match self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)? {
-            mlp if self.is_default && private => {
-                let all_rows =
-                    per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
-                default_model(mlp, &mut reader, &request.data, (samples, all_rows), *budget, output)?
-            }
-            model => model,
+        let model = if self.is_default && private {
+            let all_rows =
+                per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
+            default_model(&self.wanted, &mut reader, &request.data, (samples, all_rows), *budget, output)?
+        } else {
+            self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?
         };
         let protects_records = budget.is_some_and(|budget| budget.unit == Unit::Record);
         let epochs = request.epochs.map(|epochs| samples.saturating_mul(epochs.into()));
@@ -256,11 +257,14 @@ fn preset(
     if is_newest && budget.is_some_and(|budget| budget.is_clip_open) {
         preset.training.learning_rate *= match schema.outputs() {
             1 => NOISY_REGRESSION,
-            _ if schema.columns.iter().any(|column| column.holds == Kind::Group) => NOISY_GROUPS,
+            _ if schema.group_column().is_some() => NOISY_GROUPS,
             _ => 1.0,
         };
     }
     if is_newest && budget.is_none() {
+        if schema.outputs() == 2 && schema.has_bins() && model.layers() > 1 {
+            preset.training.learning_rate *= TWO_CLASSES;
+        }
         return Ok(tables::with_longer_steps(preset, schema, request.sites.minimum.unwrap_or(1)));
     }
     Ok(preset)
