@@ -12,13 +12,11 @@
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
 //! | `log` | `audit.jsonl`: everything that left |
 //! | `site` | these three files while a session runs, and the ten-record rule for updates and metrics |
-//! | `exports` | the same rule for the metrics in an export |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
 mod budget;
 mod dp_sgd;
-pub(crate) mod exports;
 mod gate;
 mod ledger;
 pub(crate) mod log;

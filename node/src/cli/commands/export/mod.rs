@@ -2,6 +2,7 @@
 
 mod external;
 mod model_card;
+mod small_counts;
 mod table;
 
 use std::io::ErrorKind;

@@ -9,6 +9,7 @@ use safetensors::tensor::{Dtype, TensorView};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
+use super::small_counts::reduced_metrics;
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
 use crate::creation::tables;
 use crate::engine::quality::Quality;
@@ -19,7 +20,6 @@ use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
-use crate::privacy::exports::reduced_metrics;
 use crate::terminal::output::Output;
 
 const MODEL: &str = "model.onnx";

@@ -5,7 +5,7 @@ use driftless_tables::MIN_RECORDS;
 use crate::engine::quality::Quality;
 
 /// The figures that may be shown in place of all metrics, if those would tell how a few rows were classified.
-pub(crate) fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Option<f64>); 3]> {
+pub(super) fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Option<f64>); 3]> {
     let Quality::Classes(found) = quality else { return None };
     let is_few = |rows: &u64| (1..MIN_RECORDS as u64).contains(rows);
     let has_rare_class = found.classes.iter().any(|class| is_few(&class.rows));
