@@ -48,7 +48,7 @@ TABLES = {
     "leaf_id_flavia": Table("modeldata", "species", "area"),
     "lending_club": Table("modeldata", "Class", "addr_state"),
     "hotel_rates": Table("modeldata", "avg_price_per_room", "lead_time", "arrival_date historical_adr"),
-    # Of the defaults, only the choice of the model has seen these.
+    # Of the defaults, only the choice of the model, its bins and its learning rate have seen these.
     "mlc_churn": Table("modeldata", "churn", "state"),
     "credit_data": Table("modeldata", "Status", "Job"),
     "CPS1988": Table("AER", "wage", "region"),
