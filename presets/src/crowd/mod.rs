@@ -48,7 +48,6 @@ pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
 /// The number of tokens that take as long as one step of Muon. That is 300 width^3 operations per layer, and a token 72 width^2.
 #[doc(hidden)]
 #[must_use]
-#[doc(hidden)]
 pub fn muon_tokens(model: &Model) -> f64 {
     4.0 * training::width(model)
 }

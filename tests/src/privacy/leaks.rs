@@ -124,7 +124,7 @@ fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_upda
     };
     assert_eq!([&large, &small, &tiny].map(sent), [(true, true), (true, false), (false, false)]);
 
-    // The large site gets a few of its 30 validation rows wrong.
+    // With about 30 validation rows, the large site's confusion matrix is likely to have a small count.
     large.run(&format!("export ward --out {}", large.file("model"))).done();
     let read = |name: &str| std::fs::read_to_string(large.file(name)).unwrap();
     let model: serde_json::Value = serde_json::from_str(&read("model/model.json")).unwrap();

@@ -19,7 +19,7 @@ use crate::terminal::output::Output;
 const MANY_ROWS: [u64; 2] = [2500, 9000];
 /// ... if so many of them are probably not of the commonest class.
 const MANY_CASES: f64 = 250.0;
-/// With two classes and fewer such rows than this, all bins would fit the label's noise.
+/// With two classes and fewer rows of the rarer one than this, 16 bins for each column would overfit.
 const CASES_FOR_ALL_BINS: f64 = 4000.0;
 /// A column is bell-shaped if its quartiles are this close to those of a normal distribution, in standard deviations.
 const QUARTILE_TOLERANCE: f32 = 0.15;

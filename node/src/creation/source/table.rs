@@ -31,7 +31,7 @@ const LINEAR_PERIODS: [u32; 2] = [24, 6];
 const NOISY_REGRESSION: f32 = 0.2;
 /// That of classes with groups is multiplied by this. Large groups are clipped at first, so a rare class's risk would not fall far enough.
 const NOISY_GROUPS: f32 = 2.5;
-/// Without noise, that of a network with bins and two classes is multiplied by this, since its gradients are short.
+/// Without noise, the learning rate of a network with bins and two classes is multiplied by this tuned factor.
 const TWO_CLASSES: f32 = 2.0;
 /// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
 const SITE_CLIP: Clip = Clip { factor: 8.0 };

@@ -73,8 +73,8 @@ impl Speeds {
         ((self.total + self.typical / 2) / self.typical.max(1)).max(1) as u32
     }
 
-    /// The steps of all members, divided by their mean if each is weighted by its steps. Averaging shortens the way that the parameters go
-    /// by this factor. It is rounded up to sixteenths, so that it seldom changes.
+    /// The effective sample size of the speeds: the square of their sum, divided by the sum of their squares. The weighted mean of the
+    /// updates stands for that many times fewer steps than all members took. It is rounded up to sixteenths, so that it seldom changes.
     pub(in crate::session) fn effective_members(&self) -> f32 {
         ((16.0 * self.effective).ceil() / 16.0).max(1.0)
     }
