@@ -12,6 +12,8 @@ pub(super) fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Optio
     let [balanced, auc] =
         [Some(found.balanced_accuracy), found.auc].map(|mean| mean.filter(|_| !has_rare_class));
     let figures = [("accuracy", Some(found.accuracy)), ("balanced_accuracy", balanced), ("auc", auc)];
+    // An exact ratio gives away its numerator and denominator.
+    let figures = figures.map(|(name, value)| (name, value.map(|value| (100.0 * value).round() / 100.0)));
     found.confusion.iter().flatten().any(is_few).then_some(figures)
 }
 
@@ -31,7 +33,8 @@ mod tests {
     #[test]
     fn counts_below_ten_are_withheld_and_so_are_means_over_a_rare_class() {
         assert_eq!(shown(10, 10), None);
-        assert_eq!(shown(15, 5), Some([Some(0.95), Some(0.875), Some(0.875)]));
+        // The exact figures are 96/101 and 37/42.
+        assert_eq!(shown(16, 5), Some([Some(0.95), Some(0.88), Some(0.88)]));
         assert_eq!(shown(9, 0), Some([Some(1.0), None, None]));
     }
 }

@@ -102,7 +102,7 @@ fn shown_metrics(offline: &Offline, (quality, uncertainty): (Quality, Uncertaint
     let (mut object, mut lines) = (json!({ "classes": [], "confusion": [] }), Vec::new());
     for (name, value) in figures {
         object[name] = json!(value);
-        lines.extend(value.map(|value| format!("{name} {value:.3}")));
+        lines.extend(value.map(|value| format!("{name} {value:.2}")));
     }
     lines
         .push(format!("The other metrics are left out, because they would show counts below {MIN_RECORDS}."));
