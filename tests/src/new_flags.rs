@@ -6,6 +6,7 @@ use std::process::Command;
 use clap::CommandFactory;
 use driftless::cli::Invocation;
 use driftless_compute::TINY_SHAKESPEARE;
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_tests::peers::program::{Outcome, path};
 use serde_json::json;
 use tempfile::TempDir;
@@ -303,6 +304,26 @@ fn sessions_take_the_newest_rules_unless_older_ones_are_asked_for() {
         [rules("--manifest old.toml --data a.txt"), rules("--manifest any.toml --data a.txt")],
         [5, 7]
     );
+}
+
+#[test]
+fn a_successor_stays_closed_and_keeps_learning() {
+    let inputs = Inputs::new();
+    let successor =
+        |flags: &str| Manifest::from_toml(&inputs.print(&format!("--from {flags}")).done()).unwrap();
+    let key = inputs.run("D", "identity --json").object()["key"].as_str().unwrap().to_owned();
+    for (name, committee, is_closed) in
+        [("public", "elected", false), ("sole", "sole-voter", true), ("named", &format!("named:{key}"), true)]
+    {
+        inputs
+            .run("D", &format!("new {name} {TEXT} --committee {committee} --period 2 --stop-at 200 {NODE}"))
+            .done();
+        assert_eq!(successor(&format!("{name} --stop-at 1M")).features().closed, is_closed, "{name}");
+    }
+    assert!(!successor("sole --stop-at 1M --committee elected").features().closed);
+    let last_rates = ["--stop-at 1M", "--stop-at 2M --tokens 1M", "--forever"]
+        .map(|end| successor(&format!("public {end}")).training.final_share);
+    assert_eq!(last_rates, [0.0, 0.25, 0.25]);
 }
 
 #[test]

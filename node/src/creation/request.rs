@@ -36,7 +36,8 @@ pub(crate) struct Request {
     pub seed: Option<u64>,
     /// The version of the rules, unless it is the newest.
     pub rules: Option<u32>,
-    pub voters: Voters,
+    /// Who votes, if that was given.
+    pub voters: Option<Voters>,
     /// Whether peers may join without an invitation.
     pub is_open: bool,
     pub sites: Sites,
@@ -107,7 +108,7 @@ impl Request {
             hub_datasets: Vec::new(),
             seed: None,
             rules: None,
-            voters: Voters::default(),
+            voters: None,
             is_open: false,
             sites: Sites::default(),
             overrides: Overrides::default(),
@@ -212,7 +213,7 @@ impl Request {
 
     /// The configuration that applies to every kind of session.
     pub(super) fn config(&self, preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
-        let committee = match &self.voters {
+        let committee = match self.voters.clone().unwrap_or_default() {
             // An election is only the default, and a coordinator must be the sole voter.
             Voters::Elected if preset.method.is_asynchronous() => Voters::Sole.committee(creator)?,
             voters => voters.committee(creator)?,

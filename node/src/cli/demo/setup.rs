@@ -83,7 +83,7 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let request = Request {
         data: data.clone(),
         seed: plan.seed,
-        voters: if plan.silos { Voters::Sole } else { Voters::Named(voters) },
+        voters: Some(if plan.silos { Voters::Sole } else { Voters::Named(voters) }),
         sites: Sites { are_private: plan.silos, have_equal_weights: true, minimum: None },
         stop_at: Some(plan.stop_at),
         ..Request::new("demo", Source::Preset(plan.source.clone()))

@@ -17,7 +17,7 @@ use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
 
 /// A session without an end does most of its training after its schedule, at this share of the peak learning rate.
-const LASTING_RATE: f32 = 0.25;
+pub(super) const LASTING_RATE: f32 = 0.25;
 
 /// A model that is trained from scratch.
 pub(crate) struct Untrained {

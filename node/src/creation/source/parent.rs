@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use driftless_compute::DataError;
+use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::model::Model;
 use driftless_tables::preparation::{self, OtherSamples};
 
+use super::model::LASTING_RATE;
 use super::texts::TextOptions;
-use crate::creation::request::{Created, Creator, Request};
+use crate::creation::request::{Created, Creator, Request, Voters};
 use crate::creation::successor::SuccessionError;
 use crate::creation::{hub, successor};
 use crate::error::CommandError;
@@ -78,7 +80,11 @@ impl Parent {
             data,
             tokenizer: self.text.tokenizer.clone(),
             overrides: request.overrides,
-            committee: request.voters.committee(signer.key())?,
+            committee: request
+                .voters
+                .clone()
+                .unwrap_or_else(|| self.voters(output))
+                .committee(signer.key())?,
             admission: request.admission(signer.key()),
             combine: request.overrides.combine,
             pacing: request.pacing,
@@ -99,9 +105,28 @@ impl Parent {
         let has_default_end =
             is_default && request.ends_by_default() && schedule > parent.state.control.counted_tokens;
         options.stop_at = options.stop_at.or(has_default_end.then_some(schedule));
+        let outlasts_schedule = options.stop_at.or(inherited.stop_at).is_none_or(|end| end > schedule);
+        let final_share = &mut inherited.training.final_share;
+        if request.is_forever || (outlasts_schedule && *final_share == 0.0) {
+            *final_share = final_share.max(LASTING_RATE);
+        }
         let session = successor::create_under(&parent, &inherited, &options, request.rules, signer)?;
         warn_of_budget(session.manifest.manifest(), output);
         Ok(Created { session, budget: request.privacy, has_default_end, around: None, dataset_memory: 0 })
+    }
+
+    /// The successor's voters, unless others are given. Elections would open a closed session's dataset to everybody.
+    fn voters(&self, output: Output) -> Voters {
+        match self.manifest.committee {
+            Committee::Elected { .. } => Voters::Elected,
+            Committee::Steward { .. } => Voters::Sole,
+            Committee::Named { .. } => {
+                output.note(
+                    "note: this peer is the sole voter, since the named voters may be gone; --committee named:KEY,... names them again",
+                );
+                Voters::Sole
+            }
+        }
     }
 }
 
@@ -111,7 +136,8 @@ fn warn_of_budget(manifest: &Manifest, output: Output) {
     if counted >= budget {
         output.note(&format!(
             "note: {counted} tokens have been trained on and the learning rate schedule ends at {budget}, \
-             so the learning rate stays at its minimum. Use --tokens to extend the schedule"
+             so the learning rate stays at {:.0}% of its peak. Use --tokens to extend the schedule",
+            100.0 * manifest.training.final_share
         ));
     }
 }

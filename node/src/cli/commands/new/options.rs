@@ -174,7 +174,8 @@ pub(crate) struct Options {
         conflicts_with = "steps_per_second")]
     pub tokens_per_second: Option<f64>,
     /// Which peers vote on blocks: elected (this peer at first, then 4 to 16 contributors that run with
-    /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,... [default: elected].
+    /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,... [default: elected, or sole-voter if --from
+    /// continues a session without elections].
     #[arg(help_heading = "Manifest", long)]
     pub committee: Option<String>,
     /// The protocol version, from 4 to 7. Peers of earlier releases can join only a session with a version that they

@@ -52,7 +52,7 @@ impl Options {
             hub_datasets: Vec::new(),
             seed: self.seed,
             rules: self.rules,
-            voters: self.committee.as_deref().map(voters).transpose()?.unwrap_or_default(),
+            voters: self.committee.as_deref().map(voters).transpose()?,
             is_open: self.open,
             sites: Sites {
                 are_private: self.table.private,
