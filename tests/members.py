@@ -11,6 +11,7 @@ import math
 import os
 import random
 import re
+import statistics
 import struct
 import subprocess
 import tempfile
@@ -20,6 +21,8 @@ from pathlib import Path
 
 TEXT = Path(__file__).resolve().parent.parent / "compute/data/tinyshakespeare.txt"
 MAX_RATIO = 1.05
+# A ratio is the mean of so many runs. With a script's AdamW, the training's seed alone can move it by over 0.1.
+RUNS = {"scratch": 1, "lora": 1, "script": 3}
 CONTEXT, BATCH, STEPS = 16, 4, 2400
 FASTEST_STEP_MS = 66
 MODEL = f"gpt:2-2-16-{CONTEXT}"
@@ -103,13 +106,20 @@ def seconds_to(target: float, curve: Curve) -> float:
     return math.nan
 
 
-def check(kind: str, settings: str, seed: int) -> bool:
-    machines, round_trip = draw(seed)
+def ratios_of(settings: str, seed: int, machines: list[Machine], round_trip: int) -> list[float]:
+    """For each machine, the time with it divided by the time without it."""
     together, ratios = simulate(settings, seed, machines, round_trip), []
     for machine in machines:
         without = simulate(settings, seed, [other for other in machines if other != machine], round_trip)
         target = max(min(loss for _, loss in curve) for curve in (together, without))
         ratios.append(seconds_to(target, together) / seconds_to(target, without))
+    return ratios
+
+
+def check(kind: str, settings: str, seed: int) -> bool:
+    machines, round_trip = draw(seed)
+    runs = [ratios_of(settings, seed + 1000 * run, machines, round_trip) for run in range(RUNS[kind])]
+    ratios = [statistics.fmean(same) for same in zip(*runs, strict=True)]
     holds = all(ratio <= MAX_RATIO for ratio in ratios)
     each = (f"{one.step_ms} ms from {one.start_seconds} s: {it:.2f}" for one, it in zip(machines, ratios, strict=True))
     print(f"{'ok' if holds else 'MISSED'} {kind} {seed}, round trip {round_trip} ms; {'; '.join(each)}", flush=True)
@@ -117,12 +127,11 @@ def check(kind: str, settings: str, seed: int) -> bool:
 
 
 def main() -> None:
-    kinds = ("scratch", "lora", "script")
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", nargs="*", type=int, default=range(12), help="[default: 0 to 11]")
-    parser.add_argument("--only", choices=kinds)
+    parser.add_argument("--only", choices=RUNS)
     args = parser.parse_args()
-    chosen = [args.only] if args.only else kinds
+    chosen = [args.only] if args.only else list(RUNS)
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(os.cpu_count()) as pool:
         settings = {"scratch": GPT, "lora": lora_settings(folder), "script": script_settings()}
         cells = [pool.submit(check, kind, settings[kind], seed) for kind in chosen for seed in args.seeds]

@@ -99,14 +99,14 @@ fn a_late_joiner_is_counted_within_15_seconds() {
     }
 }
 
-/// The creator's rounds take 30 seconds, and the joiner sat out two of them.
+/// The creator's rounds take 30 seconds or more, and the joiner sat out two of them. It may wait for one step, and no second.
 #[test]
 fn a_fast_joiner_does_not_wait_for_the_rounds_of_a_slow_creator() {
     let fields = format!(
         "{REAL}\n[session.extensions]\nfull_work.value = true\ntimed_rounds.value = {{ time = '500ms', steps = 30 }}"
     );
-    for start in [5, 35] {
-        let mut world = world(setup(&fields, 100, &[(1000, 0), (66, start)]));
+    for (step, start) in [(1000, 5), (1000, 35), (5000, 7)] {
+        let mut world = world(setup(&fields, 100, &[(step, 0), (66, start)]));
         assert!(until(&mut world, 1000 * (start + 6), |world| was_counted(world, 1)), "{start}");
     }
 }

@@ -12,6 +12,8 @@ const MAX_MISSED: u16 = 2;
 const LONE_ROUND: Span = Span::seconds(2);
 /// Beside more members than this, a newcomer's idle time matters less than the traffic of shorter rounds.
 const FEW_MEMBERS: u32 = 4;
+/// A lone member's step holds up a newcomer, which may be much faster, no longer than a step of this length would.
+const STEP_BESIDE_NEWCOMER: Span = Span::millis(500);
 /// Speeds are counted per this time.
 const UNIT: Span = Span::seconds(1000);
 
@@ -26,6 +28,8 @@ pub(in crate::session) struct Speeds {
     effective: f32,
     /// The time of the typical member's step.
     pub step: Span,
+    /// Whether an invited member's speed is still unknown.
+    has_newcomer: bool,
 }
 
 impl Speeds {
@@ -65,6 +69,7 @@ impl Speeds {
             typical: steps * ranks,
             effective: (total as f64 * total as f64 / squares) as f32,
             step: Span(UNIT.0 / steps),
+            has_newcomer: has_newcomer(charter, control),
         })
     }
 
@@ -74,9 +79,15 @@ impl Speeds {
     }
 
     /// The effective sample size of the speeds: the square of their sum, divided by the sum of their squares. The weighted mean of the
-    /// updates stands for that many times fewer steps than all members took. It is rounded up to sixteenths, so that it seldom changes.
+    /// updates stands for that many times fewer steps than all members took. It is rounded up, so that it seldom changes, but
+    /// finely enough that a member with a hundredth of the work raises it.
     pub(in crate::session) fn effective_members(&self) -> f32 {
-        ((16.0 * self.effective).ceil() / 16.0).max(1.0)
+        ((256.0 * self.effective).ceil() / 256.0).max(1.0)
+    }
+
+    /// The length of a step that a round waits for.
+    pub(in crate::session) fn awaited_step(&self) -> Span {
+        if self.has_newcomer && self.members() == 1 { self.step.min(STEP_BESIDE_NEWCOMER) } else { self.step }
     }
 
     /// The least length of the next round, if it is set by time.
@@ -97,7 +108,12 @@ impl Speeds {
             Some(end) => (time(end), time(end.saturating_sub(control.counted_tokens))),
             None => (Span(u64::MAX), Span(u64::MAX)),
         };
-        Some(rounds.length(self.step, session).min(left).min(Span(charter.manifest.deadline.maximum.0 / 2)))
+        Some(
+            rounds
+                .length(self.awaited_step(), session)
+                .min(left)
+                .min(Span(charter.manifest.deadline.maximum.0 / 2)),
+        )
     }
 
     /// The time within which every member contributes to a timed round of this length or skips it, once a speed is known.

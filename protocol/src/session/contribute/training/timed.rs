@@ -106,7 +106,7 @@ impl Training {
         // A member that was early measures a longer exchange. If it deducted all of that, it would stay early.
         let wait = Span(round.times(overlapping).0 / self.streams.len() as u64) - Span(exchange.0 / 8 * 7);
         let turn = wait + exchange;
-        let grace = MIN_GRACE.max(Span(turn.0 / 4)).max(Span(self.speeds.step.times(3).0 / 2));
+        let grace = MIN_GRACE.max(Span(turn.0 / 4)).max(Span(self.speeds.awaited_step().times(3).0 / 2));
         Timing { wait, turn, grace, step: Span(self.step_time) }
     }
 
