@@ -191,7 +191,7 @@ impl Task {
             .real
             .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));
         let row = format!("{peers} peers{speed}{}", if is_rough { ", rough" } else { "" });
-        let session = Hash::of(format!("{:?}", (&plan.setup.manifest, &row, values)).as_bytes());
+        let session = Hash::of(format!("{:?}", (plan.setup.manifest.id(), &row, values)).as_bytes());
         if let Some(Finished::Crowd(crowd)) = results.and_then(|results| results.find(session)) {
             progress.add(self.tokens);
             return Ok(Crowd { estimate, ..crowd });
