@@ -257,12 +257,12 @@ fn the_learning_rate_follows_the_contributors_up_to_its_limit() {
     }
 }
 
-/// With one step and two, the weighted mean of the updates has 5/3 of the 3 steps. With one and 100, it has 10,001/101 of the 101.
+/// With one step and two, the weighted mean of the updates has 5/3 of the 3 steps. With seven and ten, it has 149/17 of the 17.
 #[test]
 fn a_slower_member_counts_as_a_fraction_for_the_learning_rate() {
     let Peer { training, mut state } = Peer::new();
     for (speeds, expected) in
-        [([1000, 2000], 1.8), ([10, 1000], 1.02), ([1000, 1010], 2.0), ([1000, 0], 1.0), ([0, 0], 1.0)]
+        [([1000, 2000], 1.8), ([700, 1000], 1.94), ([1000, 1010], 2.0), ([1000, 0], 1.0), ([0, 0], 1.0)]
     {
         state.control.members.iter_mut().zip(speeds).for_each(|(member, speed)| member.speed = speed);
         let found = Speeds::new(&training.charter, &state.control, None).effective_members();
