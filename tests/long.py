@@ -214,7 +214,7 @@ def lora_peers() -> Failures:
 
 
 def hospitals() -> Failures:
-    """The bound is below the published 0.789 and 0.790, and above every hospital alone."""
+    """The bound is below the published 0.793 and 0.790, and above every hospital alone."""
     install("pandas", "scikit-learn")
     script, data = ROOT / "python/benchmarks/tables.py", ROOT / os.environ[HEART_DISEASE]
     yield from run("python3", script, data, "defaults", "epsilon-8", "--at-least=0.775")
