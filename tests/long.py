@@ -82,6 +82,12 @@ def encoded_mean() -> Failures:
             yield from within(f"{name}, loss with the encoded mean", encoded, 0, most)
 
 
+def nights() -> Failures:
+    shares = {one["values"]["peers.2.role"]: one["counted_share"] for one in sweep("studies/nights.toml")}
+    yield from within("counted share without candidates", shares["contributor"], 0.85, 0.91)
+    yield from within("counted share with candidates", shares["candidate"], shares["contributor"] - 0.03, 0.91)
+
+
 def four_liars() -> Failures:
     """The simulator itself fails a run in which an honest peer is banned."""
     for number, one in enumerate(sweep("studies/four-liars.toml")):
@@ -317,6 +323,7 @@ PARTS = {
     "sites": Part("accuracy and calibration on eight public tables", sites),
     "consortia": Part("the same for 40 random consortia of unequal sites", consortia),
     "encoded-mean": Part("loss with the exact and the encoded mean", encoded_mean),
+    "nights": Part("a week with voters that switch off at night", nights),
     "four-liars": Part("every liar is banned, and no honest peer", four_liars),
     "honest-members": Part("201 sessions long after convergence, without a ban", honest_members),
     "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),

@@ -33,6 +33,7 @@
 pub mod cli;
 mod creation;
 pub mod daemon;
+mod earlier;
 pub mod engine;
 mod error;
 mod files;

@@ -8,17 +8,18 @@ use std::sync::Arc;
 
 use driftless_compute::{LanguageShape, Shape, huggingface};
 use driftless_protocol::Hash;
-use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height, Rollback};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::election::Sitting;
 use driftless_protocol::agreed::manifest::Held;
 use driftless_protocol::agreed::state::{PAGE_BYTES, State};
 use driftless_protocol::agreed::transition::{self, CandidateError, CandidateJob, Invalid, Parent};
 use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::session::event::Snapshot;
 
 use crate::engine::{EngineSetupError, check_size, parameters, shape_of, trained_shape_of};
 use crate::session::node::{NodeError, genesis_state};
-use crate::store::{ChainReader, Folder, SessionFolder, StoreError, newest_snapshot, plain};
+use crate::store::{ChainReader, Folder, SessionFolder, StoreError, newest_snapshot, plain, states};
 
 /// Attempts to read, since a running node may delete files in the meantime.
 const TRIES: usize = 3;
@@ -98,7 +99,8 @@ impl Offline {
         let mut tries = 0;
         loop {
             tries += 1;
-            match read(&folder, &charter) {
+            let newest = newest_snapshot(&folder, &charter).map_err(OfflineError::from);
+            match newest.and_then(|start| replay(&folder, &charter, start, Height::MAX)) {
                 // A running node replaced what was being read: begin again with what is there now.
                 Err(OfflineError::Store(StoreError::NotFound { .. })) if tries < TRIES => {}
                 result => {
@@ -138,7 +140,7 @@ impl Offline {
                 return Ok(Some(found.block));
             }
         }
-        Ok(None)
+        Ok(states::read(&self.folder, &self.charter, self.state.control.height)?.and_then(|kept| kept.block))
     }
 
     /// The files of the session's dataset.
@@ -246,9 +248,14 @@ pub fn pick(folder: &Folder, name: Option<&str>) -> Result<SessionFolder, Offlin
     }
 }
 
-/// The newest state, and how many blocks could not be applied.
-fn read(folder: &SessionFolder, charter: &Arc<Charter>) -> Result<(State, u64), OfflineError> {
-    let (mut state, mut head) = match newest_snapshot(folder, charter)? {
+/// Applies the blocks from a snapshot, or else from the genesis state, up to a height. Also returns how many could not be applied.
+pub(crate) fn replay(
+    folder: &SessionFolder,
+    charter: &Arc<Charter>,
+    start: Option<Snapshot>,
+    until: Height,
+) -> Result<(State, u64), OfflineError> {
+    let (mut state, mut head) = match start {
         Some(snapshot) => {
             let head = snapshot.block.as_ref().map_or(charter.session, |block| block.block.hash());
             (snapshot.state, head)
@@ -258,7 +265,7 @@ fn read(folder: &SessionFolder, charter: &Arc<Charter>) -> Result<(State, u64), 
     let mut missing = 0;
     for found in ChainReader::open(folder, charter.session)? {
         let found = found?;
-        if found.block.block.height <= state.control.height {
+        if !(state.control.height + 1..=until).contains(&found.block.block.height) {
             continue;
         }
         if missing == 0
@@ -318,12 +325,13 @@ pub(crate) fn genesis(folder: &SessionFolder, charter: &Charter) -> Result<State
     Ok(genesis_state(charter, read).map_err(Box::new)?)
 }
 
-/// A contribution or a piece of a result, if it is here whole.
+/// A contribution, a piece of a result or a rollback's parameters, if it is here whole.
 pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root: &Hash) -> Option<Vec<u8>> {
     let longest = charter.lengths.iter().max().copied().unwrap_or(0);
     let piece = charter.manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
     let statistics = 4 * charter.manifest.extensions().statistics;
-    read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest).max(piece).max(statistics))
+    let update = charter.manifest.method.blob_bytes(longest).max(piece).max(statistics);
+    read_blob(&folder.blobs(), root, update.max(Rollback::max_length(charter)))
 }
 
 /// Reads a blob of at most `most` bytes, checking its hash.

@@ -26,6 +26,12 @@ const COMPUTE: Span = Span::millis(2);
 /// Candidate states that are kept for others.
 const CANDIDATES: usize = 16;
 
+/// A blob from any disk. The peer's own comes first, since that is where it must be.
+fn find(peers: &[Peer], own: usize, root: &Hash) -> Result<Vec<u8>, String> {
+    let found = std::iter::once(&peers[own]).chain(peers).find_map(|peer| read(&peer.disk, root).ok());
+    found.ok_or_else(|| "not on any peer's disk".to_owned())
+}
+
 impl World {
     /// Acts on a session's outputs in order, until there are none, or the power goes, or the disk is full.
     pub(crate) fn drain(&mut self, peer: usize) -> Result<(), Violation> {
@@ -167,20 +173,23 @@ impl World {
             return Ok(());
         }
         self.written(peer, &record)?;
+        if let Record::Block(certified) = &record
+            && let Some(chain) = self.branch_before(&certified.block)
+        {
+            let followed = self
+                .checkers
+                .follow_branch(self.genesis.clone(), &chain, &mut |root| find(&self.peers, peer, root));
+            followed.map_err(|broken| self.violation(peer, broken))?;
+        }
         let decision = self.decision(&record);
         if let (Record::Block(certified), Some(decided)) = (&record, &decision) {
             self.look_for_stalls(certified.block.parent, decided)?;
         }
-        let peers = &self.peers;
-        // The peer's own disk first: that is where it must be.
-        let order = std::iter::once(peer).chain(0..peers.len());
-        let mut find = |root: &Hash| {
-            let found = order.clone().find_map(|index| read(&peers[index].disk, root).ok());
-            found.ok_or_else(|| "not on any peer's disk".to_owned())
-        };
-        let seen = self.checkers.persisted(peers[peer].key, &record, &mut find);
+        let seen =
+            self.checkers.persisted(self.peers[peer].key, &record, &mut |root| find(&self.peers, peer, root));
         seen.map_err(|broken| self.violation(peer, broken))?;
-        if let Some(decided) = decision {
+        if let (Record::Block(certified), Some(decided)) = (&record, decision) {
+            self.keep_for_rollback(certified);
             let tokens = self.certified().control.counted_tokens;
             self.checkers.progress.decided(self.now, self.spare_seats());
             self.decided.push(Decided { tokens, ..decided });
@@ -233,7 +242,7 @@ impl World {
     fn decision(&self, record: &Record) -> Option<Decided> {
         let Record::Block(certified) = record else { return None };
         let block = &certified.block;
-        if block.height != self.decided.len() as u64 + 1 {
+        if block.height != self.decided.len() as u64 + 1 || self.checkers.branches.has_checked(block) {
             return None;
         }
         let members = &self.certified().control.members;

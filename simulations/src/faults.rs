@@ -180,7 +180,11 @@ impl World {
             Fault::ConnectionLimit(limit) => self.topology.set_limit(limit),
             Fault::Change(change) => {
                 let owner = self.charter.owner(&self.certified().control).and_then(|key| self.index(&key));
-                owner.into_iter().for_each(|owner| self.feed(self.now, owner, Input::Change(change)));
+                match (owner, change) {
+                    (Some(owner), Change::Rollback(rollback)) => self.roll_back(owner, rollback.height)?,
+                    (Some(owner), _) => self.feed(self.now, owner, Input::Change(change)),
+                    (None, _) => {}
+                }
             }
         }
         Ok(())

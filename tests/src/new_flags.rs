@@ -109,6 +109,8 @@ const SAMPLES: &[&str] = &[
     "--data b.txt",
     "--model linear",
     "--from model",
+    "--best",
+    "--height 1",
     "--lora 2",
     "--epochs 7",
     "--open",

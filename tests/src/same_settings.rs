@@ -48,7 +48,7 @@ fn settings(manifest: &Manifest) -> String {
         ..
     } = manifest;
     let mut extensions = manifest.extensions();
-    extensions.owner = None;
+    (extensions.owner, extensions.recovery) = (None, false);
     format!(
         "{:#?}",
         (

@@ -264,7 +264,7 @@ fn no_part_of_a_session_is_given_the_whole() {
 }
 
 /// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 15] = [
+const NODE_LAYERS: [&str; 16] = [
     "text.rs",
     "store",
     "privacy",
@@ -276,6 +276,7 @@ const NODE_LAYERS: [&str; 15] = [
     "error.rs",
     "files.rs",
     "terminal",
+    "earlier.rs",
     "inference",
     "creation",
     "daemon",

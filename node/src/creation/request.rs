@@ -144,8 +144,8 @@ impl Request {
             draft.manifest.set_extensions(extensions);
         }
         if draft.manifest.features().extensions {
+            draft.manifest.set_owner(Some(creator.signer.key()));
             let mut extensions = draft.manifest.extensions();
-            extensions.owner = Some(creator.signer.key());
             if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
                 extensions.hub_datasets = Some(self.hub_datasets.clone());
             }

@@ -23,6 +23,7 @@ pub mod local_socket;
 pub(crate) mod resume;
 pub(crate) mod saved;
 pub(crate) mod settings;
+pub(crate) mod standing;
 
 pub use resume::{Options, run};
 pub use settings::Settings;

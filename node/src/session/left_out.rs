@@ -29,8 +29,10 @@ impl LeftOut {
         }
         let all_take_part =
             !manifest.method.is_asynchronous() && control.members.len() <= manifest.max_contributors.into();
+        // Tokens without an update were inherited from a parent session.
+        let known = credit.totals.iter().filter(|(_, total)| total.updates > 0 || total.tokens == 0);
         let keys: BTreeSet<&PeerKey> =
-            credit.totals.keys().chain(control.members.iter().map(|member| &member.key)).collect();
+            known.map(|(key, _)| key).chain(control.members.iter().map(|member| &member.key)).collect();
         let left_out = |key: &PeerKey| {
             let (total, member) = (credit.totals.get(key), control.member(key));
             // A peer that began from a snapshot may not have the totals yet.

@@ -302,6 +302,11 @@ impl SessionFolder {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
 
+    /// Adds a blob. That is safe while a node runs.
+    pub(crate) fn put_blob(&self, bytes: &[u8]) -> Result<(), StoreError> {
+        Disk::default().replace(&self.blobs().join(Hash::of(bytes).to_string()), &[bytes])
+    }
+
     /// Like [`SessionFolder::put`], for content that depends on the new file's own identity.
     pub(crate) fn put_with(
         &self,

@@ -32,6 +32,7 @@
 //! | `bar` | the record that this key has stopped signing |
 //! | `seatings`, `reset` | the voters at every height |
 //! | `snapshots`, `checkpoints` | the two latest of each; one checkpoint if it is very large |
+//! | `states`, `notes` | the best state and a few older ones; pending changes and other small JSON files |
 //! | `engines` | the engine's part of a large checkpoint |
 //! | `shards` | the shards of a large dataset |
 //! | `sweep` | garbage collection of blobs |
@@ -54,6 +55,7 @@ mod frame;
 pub mod held_out;
 mod journal;
 mod lock;
+pub(crate) mod notes;
 mod online;
 mod pause;
 mod peek;
@@ -65,6 +67,7 @@ mod session;
 pub(crate) mod shards;
 pub(crate) mod size;
 mod snapshots;
+pub(crate) mod states;
 mod sweep;
 #[cfg(test)]
 mod tests;

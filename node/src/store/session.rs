@@ -277,7 +277,7 @@ impl SessionStore {
 /// Reads a session's files for other peers while its store keeps writing.
 #[derive(Debug, Clone)]
 pub struct StoreReader {
-    disk: Arc<Disk>,
+    pub(super) disk: Arc<Disk>,
     chain: Arc<Index>,
     blobs: Arc<BlobStore>,
     pages: Arc<BlobStore>,

@@ -2,13 +2,13 @@
 //!
 //! A blob is kept if the manifest names it, if a block since the older of the two snapshots names it (any
 //! block with `keep_history`), or if a proposal of the current height names it. Also kept are this peer's
-//! contributions to open slots, updates that are not merged yet, pages of a snapshot download, and recent
+//! contributions to open slots, updates that are not merged yet, a pending rollback, pages of a snapshot download, and recent
 //! blobs that may soon be any of these. A downloaded page is deleted once a snapshot has its own copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use driftless_protocol::agreed::block::{Announcement, Block, Slot};
+use driftless_protocol::agreed::block::{Announcement, Block, Change, Slot};
 use driftless_protocol::agreed::transition::blob_root;
 use driftless_protocol::basics::identity::Signed;
 use driftless_protocol::session::decide::consensus::WalRecord;
@@ -16,6 +16,7 @@ use driftless_protocol::session::event::Recovered;
 use driftless_protocol::{Hash, PeerKey};
 
 use super::error::StoreError;
+use super::notes::PENDING_CHANGES;
 use super::session::SessionStore;
 
 /// Blobs that are needed although no certified block names them yet.
@@ -93,6 +94,10 @@ impl SessionStore {
     pub fn sweep(&self, pinned: &BTreeSet<Hash>, grace: Duration) -> Result<usize, StoreError> {
         let mut gone = self.blobs.older_than(grace)?;
         gone.retain(|root| !self.pending.names(root));
+        for rollback in PENDING_CHANGES.read(&self.folder).into_iter().flatten().filter_map(Change::rollback)
+        {
+            gone.remove(&rollback.root);
+        }
         if let Some(offer) = self.snapshots.taking() {
             offer.pages.iter().for_each(|page| {
                 gone.remove(page);

@@ -1,22 +1,17 @@
-//! Stores the sites' latest validation metrics of a table session, and the certified state with the lowest validation loss.
-//! Of a language model it stores only the latest loss.
+//! Stores the sites' latest validation metrics of a table session. Of a language model it stores only the latest loss.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead};
 
-use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::membership::ControlPage;
-use driftless_protocol::agreed::state::{Page, State};
+use driftless_protocol::PeerKey;
 use driftless_protocol::session::message::Validation;
-use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
 
-use super::{SessionFolder, StoreError, plain};
+use super::notes::Note;
 
-const LATEST: &str = "validation.json";
-const LOSS: &str = "validation-loss.json";
-/// A line of JSON, then the control page, then the pages.
-const BEST: &str = "best-state";
+/// Each site's latest metrics.
+pub(crate) const LATEST: Note<Reports> = Note::named("validation.json");
+/// The height and the value of a language model's latest validation loss.
+pub(crate) const LOSS: Note<Option<(u64, f32)>> = Note::named("validation-loss.json");
 
 /// The metrics of the model at one height, on some validation rows.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -88,67 +83,11 @@ pub(crate) fn scores(accuracy: Option<f32>, balanced_accuracy: Option<f32>, auc:
         .collect()
 }
 
-/// Each site's latest metrics. A damaged file is ignored, since sites report again.
-pub(crate) fn latest(folder: &SessionFolder) -> Reports {
-    serde_json::from_slice(&plain::read(&folder.path().join(LATEST), 4 << 20).unwrap_or_default())
-        .unwrap_or_default()
+/// Whether a loss is so far above the best one that the model is probably damaged.
+pub(crate) fn is_spike(best: f64, loss: f64) -> bool {
+    loss.is_nan() || loss > best + 0.25 * (best.abs() + 1.0)
 }
 
-pub(crate) fn keep_latest(folder: &SessionFolder, reports: &Reports) -> Result<(), StoreError> {
-    folder.put(LATEST, &serde_json::to_vec(reports).unwrap_or_default())
-}
-
-/// The height and the value of a language model's latest validation loss. A damaged file is ignored.
-pub(crate) fn loss(folder: &SessionFolder) -> Option<(u64, f32)> {
-    serde_json::from_slice(&plain::read(&folder.path().join(LOSS), 256).ok()?).ok()
-}
-
-pub(crate) fn keep_loss(folder: &SessionFolder, height: u64, loss: f32) -> Result<(), StoreError> {
-    folder.put(LOSS, &serde_json::to_vec(&(height, loss)).unwrap_or_default())
-}
-
-#[derive(Serialize, Deserialize)]
-struct Header {
-    digest: Hash,
-    control_bytes: usize,
-    pages: Vec<Hash>,
-    reports: Reports,
-}
-
-pub(crate) fn keep_best(folder: &SessionFolder, state: &State, reports: &Reports) -> Result<(), StoreError> {
-    let (control, pages) = (state.control.to_bytes(), state.pages().map(Page::hash).collect());
-    let header =
-        Header { digest: state.digest(), control_bytes: control.len(), pages, reports: reports.clone() };
-    let mut bytes = serde_json::to_vec(&header).unwrap_or_default();
-    bytes.push(b'\n');
-    bytes.extend(control);
-    state.pages().for_each(|page| bytes.extend(page.bytes()));
-    folder.put(BEST, &bytes)
-}
-
-/// The best state and its metrics, if there is one yet.
-pub(crate) fn best(
-    folder: &SessionFolder,
-    charter: &Charter,
-) -> Result<Option<(State, Reports)>, StoreError> {
-    let path = folder.path().join(BEST);
-    let read = || -> io::Result<(State, Reports)> {
-        let bytes = plain::read(&path, u64::from(u32::MAX))?;
-        let (mut rest, mut line) = (&bytes[..], String::new());
-        rest.read_line(&mut line)?;
-        let header: Header = serde_json::from_str(&line)?;
-        let mut take = |length: usize| rest.split_off(..length).unwrap_or_default();
-        let control = ControlPage::from_bytes(take(header.control_bytes)).map_err(io::Error::other)?;
-        let page = |root, values: usize| Page::from_bytes(root, take(4 * values), values);
-        let state =
-            State::assemble(control, &charter.shape(), &header.pages, page).map_err(io::Error::other)?;
-        match state.digest() == header.digest {
-            true => Ok((state, header.reports)),
-            false => Err(io::Error::other("its state does not have the certified digest")),
-        }
-    };
-    match read() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|error| StoreError::io(&path, error)),
-    }
-}
+/// What to do about such a loss.
+pub(crate) const SPIKE_REMEDY: &str =
+    "The session's owner can go back with `driftless change --rollback best`";

@@ -214,7 +214,7 @@ fn verify_once(
         digest: charter.manifest.genesis,
         ..Verified::default()
     };
-    let mut problems = Vec::new();
+    let (mut problems, mut digests) = (Vec::new(), BTreeMap::new());
     let last = follow::follow_to_end(folder, charter, &mut problems, &mut |followed| {
         let block = &followed.read.block.block;
         if verified.hashes.is_empty() {
@@ -226,10 +226,20 @@ fn verify_once(
         verified.unfollowed += u64::from(followed.before.is_none());
         (verified.height, verified.digest) = (block.height, block.digest);
         verified.hashes.insert(block.height, followed.read.hash);
+        digests.insert(block.height, block.digest);
+        if block
+            .rollback()
+            .is_some_and(|to| digests.get(&to.height).is_some_and(|digest| *digest != to.digest))
+        {
+            verified.problem(
+                Problem::at(&followed.read.file, "it rolls back to a state that this chain never had")
+                    .of_height(block.height),
+            );
+        }
         verified.contributions += block.counted().count() as u64;
         on_progress(Step::Block(block.height));
     })?;
-    verified.problems = problems;
+    problems.into_iter().for_each(|problem| verified.problem(problem));
     if let Ok(committees) = read_committees(folder, charter) {
         verified.voters = committees.last().to_vec();
     }

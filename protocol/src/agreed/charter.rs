@@ -55,11 +55,20 @@ impl Charter {
     /// The genesis state with the given outer parameters, fragment by fragment.
     pub fn genesis_with(&self, outer: Vec<Vec<f32>>) -> State {
         let outer: Vec<Array> = outer.iter().map(|values| Array::new(values)).collect();
-        let zeros: Vec<Array> = self.lengths.iter().map(|length| Array::new(&vec![0.0; *length])).collect();
-        let method = &self.manifest.method;
-        let array = |array| if method.starts_as_outer(array) { outer.clone() } else { zeros.clone() };
-        let arrays = (0..self.manifest.arrays()).map(array).collect();
-        State { control: self.genesis_control().into(), arrays, estimates: BTreeMap::new() }
+        State {
+            control: self.genesis_control().into(),
+            arrays: self.initial_arrays(&outer),
+            estimates: BTreeMap::new(),
+        }
+    }
+
+    /// The arrays with which training starts from these outer parameters.
+    pub(super) fn initial_arrays(&self, outer: &[Array]) -> Vec<Vec<Array>> {
+        let array = |array| match self.manifest.method.starts_as_outer(array) {
+            true => outer.to_vec(),
+            false => self.lengths.iter().map(|length| Array::new(&vec![0.0; *length])).collect(),
+        };
+        (0..self.manifest.arrays()).map(array).collect()
     }
 
     /// The page layout of a state.

@@ -20,6 +20,8 @@ pub const COUNTED: usize = 256;
 pub(crate) const BLOBS: usize = BLOCK / 96;
 /// Joins in one block.
 pub const JOINS: usize = 16;
+/// Changes that the owner makes together.
+pub(crate) const CHANGES: usize = 16;
 /// Items in one block.
 pub const ITEMS: usize = 64;
 /// Bytes of an inline payload.

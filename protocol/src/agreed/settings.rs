@@ -2,6 +2,7 @@
 
 use super::block::Change;
 use super::charter::Charter;
+use super::committee::Committee;
 use super::manifest::TimedRounds;
 use super::membership::{ControlPage, LeaseRules, MISSED_LIMIT};
 use crate::basics::identity::PeerKey;
@@ -16,7 +17,8 @@ const MAX_MISSED_LIMIT: u64 = 60;
 
 impl Charter {
     /// The present owner and the former ones, the latest first.
-    fn owners(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
+    #[doc(hidden)]
+    pub fn owners(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
         let later = control.changed(|change| if let Change::Owner(key) = change { Some(key) } else { None });
         later.chain(self.features.owner)
     }
@@ -31,6 +33,20 @@ impl Charter {
     #[doc(hidden)]
     pub fn administrator(&self, control: &ControlPage) -> Option<PeerKey> {
         self.owner(control).or(self.token_issuer())
+    }
+
+    /// The key that may reset the voters, if they are elected.
+    #[doc(hidden)]
+    pub fn resetter(&self, control: &ControlPage) -> Option<PeerKey> {
+        let Committee::Elected { founder } = self.manifest.committee else { return None };
+        self.owner(control).filter(|_| self.features.recovery).or(Some(founder))
+    }
+
+    /// Whether a rollback also sets the counted tokens back. A script's scheduler cannot go back, and a privacy budget would not
+    /// last for the repeated steps.
+    #[doc(hidden)]
+    pub fn rewinds_schedule(&self, control: &ControlPage) -> bool {
+        !self.manifest.model.is_external() && !control.has_privacy_budgets()
     }
 
     /// The keys whose invitations have every right. A former owner stays among them until it is banned, because members rejoin

@@ -72,6 +72,13 @@ pub struct Aggregate {
     pub weights: Vec<f32>,
 }
 
+impl Aggregate {
+    /// For a mean: the weighted mean of the clipped norms.
+    pub(crate) fn mean_norm(&self) -> f32 {
+        self.norms.iter().zip(&self.weights).fold(0.0, |sum, (norm, weight)| sum + weight * norm)
+    }
+}
+
 /// Why a contribution cannot be aggregated. Errors come with the contribution's index.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MethodError {

@@ -6,7 +6,7 @@
 //!
 //! Contributions of zeros are left out of the medians and the weights, and missed slots widen no bound.
 
-use super::aggregate::{Contribution, MethodError, SHORTEST, median, shares};
+use super::aggregate::{Aggregate, Contribution, MethodError, SHORTEST, median, shares};
 use super::codec::Codec;
 use super::threads::Threads;
 
@@ -33,24 +33,26 @@ impl Sizes {
 }
 
 /// The weighted mean of contributions to a fragment of `values` values, each clipped to `factor` times the medians, and
-/// the mean of their clipped norms. An error comes with the index of the contribution at fault.
+/// their norms and weights. An error comes with the index of the contribution at fault.
 pub(crate) fn mean(
     threads: Threads,
     codec: Codec,
     factor: f32,
     contributions: &[Contribution],
     values: usize,
-) -> Result<(Vec<f32>, f32), (usize, MethodError)> {
+) -> Result<(Vec<f32>, Aggregate), (usize, MethodError)> {
     let mut nonzero = Vec::new();
+    let mut found = Aggregate { norms: Vec::new(), weights: vec![0.0; contributions.len()] };
     let sizes = threads.map(contributions.iter().collect(), |one| Sizes::of(codec, &one.bytes, values));
     for (index, (contribution, sizes)) in contributions.iter().zip(sizes).enumerate() {
         let sizes = sizes.map_err(|error| (index, error))?;
+        found.norms.push(sizes.norm);
         nonzero.extend((sizes.norm > SHORTEST).then_some((contribution, sizes)));
     }
     let mut mean = vec![0.0; values];
     let median_of =
         |size: &dyn Fn(&Sizes) -> f32| median(nonzero.iter().map(|(_, sizes)| size(sizes)).collect());
-    let Some(usual_norm) = median_of(&|sizes| sizes.norm) else { return Ok((mean, 0.0)) };
+    let Some(usual_norm) = median_of(&|sizes| sizes.norm) else { return Ok((mean, found)) };
     let usual: Vec<f32> =
         (0..values.div_ceil(CHUNK)).flat_map(|chunk| median_of(&|sizes| sizes.largest[chunk])).collect();
     // With a sparse codec, most chunks may be empty in most contributions.
@@ -74,8 +76,9 @@ pub(crate) fn mean(
             });
         }
     });
-    let length = scaled().fold(0.0, |length, (_, sizes, share, scale)| length + share * scale * sizes.norm);
-    Ok((mean, length))
+    let weights = found.weights.iter_mut().zip(&found.norms).filter(|(_, norm)| **norm > SHORTEST);
+    weights.zip(scaled()).for_each(|((weight, _), (.., share, scale))| *weight = share * scale);
+    Ok((mean, found))
 }
 
 #[cfg(test)]

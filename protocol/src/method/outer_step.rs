@@ -1,7 +1,7 @@
 //! Each method's outer step, which updates the replicated arrays when a slot closes.
 
 use super::Method;
-use super::aggregate::{self, Contribution, MethodError, Rules};
+use super::aggregate::{self, Aggregate, Contribution, MethodError, Rules};
 use super::outer_optimizer::OuterOptimizer;
 use super::robust::Combine;
 use super::sparse_loco::SparseLoCo;
@@ -24,7 +24,7 @@ impl Method {
         contributions: &[Contribution],
         rules: Rules,
     ) -> Result<(), (usize, MethodError)> {
-        self.outer_step_on(Threads::ONE, arrays, contributions, rules)
+        self.outer_step_on(Threads::ONE, arrays, contributions, rules).map(drop)
     }
 
     /// The same on several threads.
@@ -34,10 +34,10 @@ impl Method {
         arrays: &mut [Vec<f32>],
         contributions: &[Contribution],
         rules: Rules,
-    ) -> Result<(), (usize, MethodError)> {
+    ) -> Result<Aggregate, (usize, MethodError)> {
         assert_eq!(arrays.len(), self.arrays(), "as many arrays as the method has");
         let mut delta = vec![0.0; arrays[0].len()];
-        aggregate::aggregate_on(threads, rules, contributions, &mut delta)?;
+        let found = aggregate::aggregate_on(threads, rules, contributions, &mut delta)?;
         let agreed = (!contributions.is_empty()).then_some(&delta[..]);
         match (rules.combine, self, agreed) {
             (Combine::FedHyper(follows), Method::StreamingDiLoCo(method), Some(mean)) => {
@@ -45,7 +45,7 @@ impl Method {
             }
             _ => self.step(arrays, agreed),
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Applies a slot's aggregate to a fragment's replicated arrays. With EF21, that is the mean of the

@@ -226,8 +226,21 @@ impl Context {
     pub fn adopted_reset(&self) -> Option<&Signed<Reset>> {
         self.reset.as_ref().filter(|reset| {
             let Reset { generation, height, parent, .. } = reset.content;
-            generation > self.state.control.generation && (height, parent) == (self.height(), self.head)
+            generation > self.state.control.generation
+                && (height, parent) == (self.height(), self.head)
+                && self.may_reset(reset.by)
         })
+    }
+
+    pub fn may_reset(&self, key: PeerKey) -> bool {
+        self.charter.resetter(&self.state.control) == Some(key)
+    }
+
+    /// The voters of the next height that have neither left nor been banned.
+    pub fn remaining_voters(&self) -> Vec<PeerKey> {
+        let remains =
+            |key: &PeerKey| self.adopted_reset().is_some() || self.state.control.seat_of(key).is_some();
+        self.voters().iter().copied().filter(remains).collect()
     }
 
     /// The generation of votes on the next height.
@@ -291,8 +304,7 @@ impl Context {
 
     /// The silent voters, if the others do not form a quorum.
     pub fn absence(&self, now: Time) -> Option<Absence> {
-        let voters = self.voters();
-        let needed = self.charter.quorum(voters.len());
+        let (voters, needed) = (self.remaining_voters(), self.charter.quorum(self.voters().len()));
         let away = voters.iter().filter(|key| **key != self.me && !self.speaks(now, key));
         let away: Vec<_> = away.map(|key| (*key, self.heard_at.get(key).copied())).collect();
         (voters.len() - away.len() < needed).then_some(Absence { away, voters: voters.len(), needed })

@@ -3,9 +3,9 @@
 
 use bincode::{Decode, Encode};
 
-use crate::agreed::block::Slot;
+use crate::agreed::block::{Change, ChangeRequest, Slot};
 use crate::agreed::limits;
-use crate::basics::identity::PeerKey;
+use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::wire::{self, WireError};
 
 /// The tag of all extended messages on the wire, which follows the last one of `Message`.
@@ -17,6 +17,8 @@ const TAG: u32 = 40;
 pub enum ExtendedMessage {
     /// The sender will not be ready for this slot of a session with timed rounds, so the slot need not wait for it.
     Skip(Slot),
+    /// Changes of the owner that enter one block together, or not at all.
+    Changes(Vec<Signed<ChangeRequest>>),
 }
 
 /// An input for [`Session::handle_extended`](super::Session::handle_extended).
@@ -25,6 +27,8 @@ pub enum ExtendedMessage {
 pub enum ExtendedInput {
     /// A message has arrived from this peer.
     Message(PeerKey, ExtendedMessage),
+    /// The owner's user asks for these changes together. A rollback's blob must be in the store.
+    Changes(Vec<Change>),
 }
 
 /// An output or event from [`Session::poll_extended`](super::Session::poll_extended). A driver may ignore those that it does not know.
@@ -33,6 +37,8 @@ pub enum ExtendedInput {
 pub enum ExtendedOutput {
     /// Send a message to these peers.
     Send(Vec<PeerKey>, ExtendedMessage),
+    /// An update of this member was too long, and was scaled down or left out.
+    Clipped(PeerKey),
 }
 
 impl ExtendedMessage {
@@ -60,6 +66,7 @@ mod tests {
         let (skip, bytes) = (ExtendedMessage::Skip(Slot { stream: 1, ordinal: 7 }), [40, 0, 1, 7]);
         assert_eq!(skip.to_bytes(), bytes);
         assert_eq!(ExtendedMessage::from_bytes(&bytes).unwrap(), skip);
+        assert_eq!(ExtendedMessage::Changes(Vec::new()).to_bytes(), [40, 1, 0]);
         assert!(Message::from_bytes(&bytes).is_err());
         assert!(ExtendedMessage::from_bytes(&[39, 0, 1, 7]).is_err());
     }

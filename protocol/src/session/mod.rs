@@ -223,7 +223,12 @@ impl Session {
                 self.candidate_done(
                     now,
                     id,
-                    result.map(|state| Computed { state, sample: None, pieces: Vec::new(), empty: None }),
+                    result.map(|state| Computed {
+                        state,
+                        sample: None,
+                        pieces: Vec::new(),
+                        sizes: Vec::new(),
+                    }),
                 );
             }
             Input::Computed { id, result } => self.candidate_done(now, id, result),
@@ -235,7 +240,7 @@ impl Session {
             Input::Command(command) => self.command(now, command),
             Input::Reseat(seats) => self.reset_committee(now, Some(seats)),
             Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),
-            Input::Change(change) => self.decide.pending.changes.request(&mut self.cx, change),
+            Input::Change(change) => self.decide.pending.changes.request(&mut self.cx, vec![change]),
         }
         if matters {
             self.make_progress(now);
@@ -325,6 +330,7 @@ impl Session {
             }
         }
         self.collect.fetch_missing(now, &mut self.cx);
+        self.decide.pending.changes.fetch_rollback(now, &mut self.cx, &mut self.collect.blobs);
         self.ask_others_for_more(now);
         if self.restart.continue_listening(now, &mut self.cx, &self.follow.catch_up) {
             self.speak_again(now);
@@ -368,7 +374,7 @@ impl Session {
             Message::Leave(leave) => decide.pending.leave_received(cx, leave),
             Message::Stand(statement) => decide.pending.stand_received(cx, statement),
             Message::Declare(statement) => decide.pending.declaration_received(cx, statement),
-            Message::Change(request) => decide.pending.changes.received(cx, request),
+            Message::Change(request) => decide.pending.changes.received(cx, vec![request]),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),
@@ -394,7 +400,7 @@ impl Session {
                 for certified in &reply.blocks {
                     restart.look_for_branch(cx, &mut contribute.training, certified);
                 }
-                follow.blocks_received(cx, from, reply);
+                follow.blocks_received(now, cx, from, reply);
             }
             Message::Snapshot(offer) => follow.snapshot_received(cx, &mut collect.blobs, from, offer),
             Message::Samples { slot, step, bytes } => {

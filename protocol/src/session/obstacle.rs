@@ -4,7 +4,7 @@ use super::Session;
 use super::context::Absence;
 use super::event::Waiting;
 use crate::agreed::block::Height;
-use crate::agreed::transition::check_ticket;
+use crate::agreed::transition::{check_guest, check_ticket};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
 use crate::method::masking;
@@ -69,6 +69,9 @@ impl Session {
         if self.cx.state.control.convicted.contains(&self.cx.me) {
             return Some(Obstacle::Convicted);
         }
+        if self.restart.halted.is_some() {
+            return Some(Obstacle::Plain(Waiting::Stopped));
+        }
         if self.restart.recall.twin && self.cx.is_member() {
             return Some(Obstacle::Twin);
         }
@@ -125,8 +128,14 @@ impl Session {
     fn why_outside(&self) -> Obstacle {
         let (charter, control) = (&self.cx.charter, &self.cx.state.control);
         let ticket = self.cx.options.ticket.as_ref();
-        let is_invited =
-            ticket.is_some_and(|ticket| check_ticket(control, &ticket.key(), self.cx.me).is_ok());
+        let is_invited = ticket.is_some_and(|ticket| {
+            // Only the signatures show whose ticket it is, and they take time.
+            match charter.owners(control).any(|owner| control.convicted.contains(&owner)) {
+                true => check_guest(charter, control, &ticket.admit(charter.session, self.cx.me), self.cx.me)
+                    .is_ok(),
+                false => check_ticket(control, &ticket.key(), self.cx.me).is_ok(),
+            }
+        });
         match charter.token_issuer().and(charter.administrator(control)) {
             _ if !self.cx.options.contribute => Obstacle::Follows,
             Some(issuer) if !is_invited => Obstacle::Uninvited { issuer },

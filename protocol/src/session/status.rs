@@ -7,12 +7,13 @@ use super::collect::priorities::Priorities;
 use super::decide::resets::vouches_for_reset;
 use super::event::Waiting;
 use super::message::Message;
-use crate::agreed::block::Height;
+use crate::agreed::block::{Change, Height};
 use crate::agreed::circle::Circle;
 use crate::agreed::state::State;
 use crate::agreed::transition;
 use crate::basics::holdings::Tell;
 use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::time::Time;
 
 /// A session at a glance.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +55,18 @@ impl Session {
         &mut self.follow.credit
     }
 
+    /// The changes of each command that no block has completed yet. The driver asks for them again after a restart.
+    #[doc(hidden)]
+    pub fn pending_changes(&self) -> impl Iterator<Item = &Vec<Change>> {
+        self.decide.pending.changes.own.iter()
+    }
+
+    /// Charges a copy of the state to the daily budget of writes, if that allows one now.
+    #[doc(hidden)]
+    pub fn may_keep_state(&mut self, now: Time) -> bool {
+        self.cx.writes.keep_state(now, super::context::page_bytes(self.cx.state.pages()))
+    }
+
     /// The session at a glance.
     pub fn status(&self) -> Status {
         let Session { cx, contribute, restart, .. } = self;
@@ -67,7 +80,7 @@ impl Session {
             voter: cx.is_voter(),
             invites: transition::may_invite(&cx.charter, &cx.state.control, &cx.me),
             seats: cx.voters().to_vec(),
-            all_needed: cx.charter.quorum(cx.voters().len()) == cx.voters().len(),
+            all_needed: cx.charter.quorum(cx.voters().len()) >= cx.remaining_voters().len(),
             step: contribute.training.step(),
             waiting: contribute.waiting,
             halted: restart.halted.clone(),

@@ -3,7 +3,8 @@
 //! - The time passed to a session does not decrease while its process runs. (That a due timer does not
 //!   stay due is a separate invariant of the driver.)
 //! - From block to block, the closed slots, counted tokens, generation, height of the last change of
-//!   seats and number of leased samples do not decrease, and a stream closes one slot at a time.
+//!   seats and number of leased samples do not decrease, and a stream closes one slot at a time. Only a
+//!   rollback skips slots, and sets the tokens back.
 //! - A peer's reported head does not decrease while it runs, even while it rebuilds a state. After a
 //!   restart it is not below the last block that the peer wrote durably, unless its folder was replaced
 //!   by an older copy.
@@ -88,17 +89,20 @@ impl Clock {
     /// # Errors
     /// What goes back, or too far ahead.
     pub fn block(before: &ControlPage, after: &ControlPage) -> Result<(), String> {
+        let rolls_back =
+            after.changes().iter().any(|(at, change)| *at == after.height && change.rollback().is_some());
+        let most = if rolls_back { u32::MAX } else { 1 };
         let streams = before.closed.iter().zip(&after.closed);
         let closed = before.closed.len() == after.closed.len()
             && streams
                 .into_iter()
-                .all(|(before, after)| (*before..=before.saturating_add(1)).contains(after));
+                .all(|(before, after)| (*before..=before.saturating_add(most)).contains(after));
         let bans = |page: &ControlPage| {
             let lifted = page.changes().iter().filter(|(_, change)| matches!(change, Change::Unban(_)));
             (page.convicted.len() + lifted.count()) as u64
         };
         let pairs = [
-            ("tokens", before.counted_tokens, after.counted_tokens),
+            ("tokens", if rolls_back { 0 } else { before.counted_tokens }, after.counted_tokens),
             ("the generation", before.generation.into(), after.generation.into()),
             ("the last change of seats", before.seats_changed, after.seats_changed),
             ("leased samples", before.pool.next, after.pool.next),

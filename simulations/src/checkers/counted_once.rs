@@ -30,6 +30,10 @@ impl CountedOnce {
     /// What was counted twice.
     pub fn observe(&mut self, before: &ControlPage, block: &Block) -> Result<(), String> {
         block.closings().try_for_each(|closing| self.closing(before, closing))?;
+        if block.rollback().is_some() {
+            // The updates that were waiting must never be merged.
+            self.updates.values_mut().for_each(|merged| *merged = true);
+        }
         for arrival in block.arrivals() {
             let name = (arrival.update.by, arrival.update.content.slot.ordinal);
             if self.updates.insert(name, false).is_some() {

@@ -2,6 +2,7 @@
 
 #[allow(unreachable_pub)]
 mod bounds;
+mod branches;
 #[allow(unreachable_pub)]
 mod caps;
 #[allow(unreachable_pub)]
@@ -40,6 +41,7 @@ use driftless_protocol::session::event::Record;
 use driftless_protocol::session::message::Message;
 
 use bounds::EVERY;
+use branches::Branches;
 use clock::Clock;
 use influence::{Influence, Step};
 use innocent::Innocent;
@@ -150,6 +152,7 @@ pub struct Checkers {
     innocent: Innocent,
     influence: Influence,
     clock: Clock,
+    pub(crate) branches: Branches,
     pub(crate) caps: Caps,
     pub(crate) progress: Progress,
     pub(crate) stalls: Stalls,
@@ -180,6 +183,7 @@ impl Checkers {
             sitting: BTreeMap::from([(1, charter.founding_seats())]),
             influence: Influence::new(charter.clone()),
             clock: Clock::default(),
+            branches: Branches::default(),
             caps: Caps::default(),
             progress: Progress::new(terms, spare),
             stalls,
@@ -205,6 +209,27 @@ impl Checkers {
         self.signed_once.restored(key);
         self.progress.returns();
         self.clock.restored(key, height);
+        self.branches.forget(key);
+        self.branches.may_fork |= self.charter.features.recovery && self.fold.state().control.seats == [key];
+        if self.branches.may_fork {
+            self.signed_once.forget(key);
+        }
+    }
+
+    /// Begins again with another branch, whose blocks these are from the first on.
+    pub(crate) fn follow_branch(
+        &mut self,
+        genesis: State,
+        chain: &[Arc<CertifiedBlock>],
+        read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
+    ) -> Result<(), Broken> {
+        self.branches.has_forked = true;
+        self.one_digest = OneDigest::new(genesis.digest());
+        self.counted_once = CountedOnce::new(self.charter.manifest.data.is_private());
+        (self.members, self.seats) = (Members::new(&self.charter), Seats::new(&self.charter));
+        self.sitting.retain(|height, _| *height == 1);
+        self.fold = Fold::new(self.charter.clone(), genesis);
+        chain.iter().try_for_each(|certified| self.block_persisted(certified, read))
     }
 
     /// A peer starts.
@@ -242,8 +267,12 @@ impl Checkers {
         self.innocent.persisted(by, record).map_err(|what| Promise::Innocent.broken(what))?;
         if let Record::Reset(reset) = record {
             self.generations = self.generations.max(reset.content.generation);
+            self.branches.may_fork |= self.charter.features.recovery;
         }
         let Record::Block(certified) = record else { return Ok(()) };
+        if self.branches.has_checked(&certified.block) {
+            return Ok(());
+        }
         let height = certified.block.height;
         let result = self.block_persisted(certified, read);
         result.map_err(|broken| broken.promise.broken(format!("block {height}: {}", broken.what)))
@@ -264,6 +293,7 @@ impl Checkers {
         };
         self.quorum.observe(certified, seats).map_err(|what| Promise::Quorum.broken(what))?;
         if block.height == self.fold.height() + 1 {
+            self.branches.add(block);
             let seats = self.seats.observe(&before.control, block);
             let seats = seats.map_err(|what| Promise::Seats.broken(what))?;
             self.sitting.insert(block.height + 1, seats);
@@ -298,8 +328,16 @@ impl Checkers {
     /// bound.
     pub fn state_reached(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
         let state = session.state();
-        let same = self.one_digest.compare(state.control.height, state.digest());
-        same.map_err(|what| Promise::OneDigest.broken(what))?;
+        let broken = |what| Promise::OneDigest.broken(what);
+        if !self.branches.has_forked {
+            self.one_digest.compare(state.control.height, state.digest()).map_err(broken)?;
+        }
+        if self.charter.features.recovery {
+            let status = session.status();
+            self.branches
+                .reached(key, (state.control.height, status.head), state.digest())
+                .map_err(broken)?;
+        }
         let stands = self.clock.stands(key, session.chain_end());
         stands.map_err(|what| Promise::Clock.broken(what))?;
         bounds::observe(session).map_err(|what| Promise::Bounds.broken(what))

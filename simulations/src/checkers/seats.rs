@@ -23,6 +23,8 @@ pub struct Seats {
     session: Hash,
     committee: Committee,
     has_quick_seats: bool,
+    /// The owner, if it resets the voters and the seats fall back to it.
+    owner: Option<PeerKey>,
     /// By voter: the proposers of the latest consecutive blocks that did not hear from it.
     missed: BTreeMap<PeerKey, Vec<PeerKey>>,
 }
@@ -31,7 +33,14 @@ impl Seats {
     /// A checker for a session with this charter.
     pub fn new(charter: &Charter) -> Seats {
         let (session, committee) = (charter.session, charter.manifest.committee.clone());
-        Seats { session, committee, has_quick_seats: charter.features.quick_seats, missed: BTreeMap::new() }
+        let owner = charter.features.owner.filter(|_| charter.features.recovery);
+        Seats {
+            session,
+            committee,
+            owner,
+            has_quick_seats: charter.features.quick_seats,
+            missed: BTreeMap::new(),
+        }
     }
 
     /// A block follows `before`; returns the seats after it.
@@ -51,24 +60,32 @@ impl Seats {
         if let Some(reset) = block.reset() {
             self.missed.clear();
             let scope = Scope { session: self.session, generation: reset.content.generation };
-            let signed = reset.by == founder && reset.holds(Domain::Reset, scope);
+            let signed = reset.by == self.owner.unwrap_or(founder) && reset.holds(Domain::Reset, scope);
             let right = signed && reset.content.seats == after;
             return if right {
                 Ok(after)
             } else {
-                Err("a reset is not signed by the session's creator".into())
+                Err("a reset is not signed by the session's creator or owner".into())
             };
         }
         self.take_roll(before, block);
         let gone: Vec<&PeerKey> = before.seats.iter().filter(|key| !after.contains(key)).collect();
         let came: Vec<&PeerKey> = after.iter().filter(|key| !before.seats.contains(key)).collect();
+        for change in block.changes() {
+            if let (Change::Owner(key), Some(owner)) = (change, &mut self.owner) {
+                *owner = key;
+            }
+        }
+        if after == self.owner.as_slice() && gone.iter().any(|key| self.may_go(before, block, key).is_ok()) {
+            return Ok(after);
+        }
         gone.iter().try_for_each(|key| self.may_go(before, block, key))?;
         let is_urgent = self.has_quick_seats && before.seats.len() - gone.len() < 4;
         came.iter().try_for_each(|key| may_come(before, block, key, is_urgent))?;
         let grown = came.len().saturating_sub(gone.len());
         match (before.seats.len(), after.len()) {
             (_, 0) => Err("the committee is empty".into()),
-            (1, 4) => Ok(after),
+            (1..4, 4) => Ok(after),
             (1..4, n) | (n, 1..4) if n != before.seats.len() => {
                 Err(format!("the committee changed to {n} seats"))
             }
@@ -107,7 +124,7 @@ impl Seats {
             Item::Convict(evidence) => accused(evidence) == *key,
             _ => false,
         });
-        if silent || left || convicted || block.change() == Some(Change::Ban(*key)) {
+        if silent || left || convicted || block.changes().any(|change| change == Change::Ban(*key)) {
             return Ok(());
         }
         Err(format!(

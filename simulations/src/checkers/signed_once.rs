@@ -38,6 +38,11 @@ impl SignedOnce {
         self.heard.insert(key, heard);
     }
 
+    /// A peer has lost its folder, and nobody may be online to remind it.
+    pub(super) fn forget(&mut self, key: PeerKey) {
+        self.said.retain(|(by, ..), _| *by != key);
+    }
+
     /// Whether this peer's delivered statements must be tracked.
     pub fn listens_to(&self, key: &PeerKey) -> bool {
         self.heard.contains_key(key)

@@ -6,7 +6,7 @@
 
 mod text;
 
-use driftless_protocol::agreed::block::{Block, Height, Item};
+use driftless_protocol::agreed::block::{Block, Change, Height, Item};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::election::Sitting;
 use driftless_protocol::agreed::membership::ControlPage;
@@ -72,12 +72,14 @@ enum End {
     Left,
     Silent,
     Convicted,
+    Revoked,
 }
 
 /// The members' history according to a chain.
 #[derive(Debug)]
 struct History {
     stays: Vec<Stay>,
+    changes: Vec<(Span, Change)>,
     control: ControlPage,
     now: Span,
 }
@@ -113,7 +115,7 @@ impl History {
     fn new(charter: &Charter) -> History {
         let stay = |key| Stay::new(key, true, (0, Span::ZERO));
         let stays = charter.founding_seats().into_iter().map(stay).collect();
-        History { stays, control: charter.genesis_control(), now: Span::ZERO }
+        History { stays, changes: Vec::new(), control: charter.genesis_control(), now: Span::ZERO }
     }
 
     /// The open stay of a key.
@@ -128,6 +130,7 @@ impl History {
         let slowest = counted.iter().filter_map(|counted| time_of(counted.work.steps, counted.work.speed));
         self.now = self.now + slowest.max().unwrap_or(Span::ZERO);
         let now = self.now;
+        self.changes.extend(block.changes().map(|change| (now, change)));
         for counted in counted {
             let member = before.members.get(usize::from(counted.member)).map(|member| member.key);
             if let Some(stay) = member.and_then(|key| self.stay(&key)) {
@@ -150,6 +153,7 @@ impl History {
         let said = |item: &Item| matches!(item, Item::Leave(leave) if leave.by == *key);
         match block.items.iter().any(said) {
             true => End::Left,
+            false if block.changes().any(|change| change == Change::Ban(*key)) => End::Revoked,
             false if self.control.convicted.contains(key) => End::Convicted,
             false => End::Silent,
         }
@@ -163,6 +167,7 @@ impl History {
                 stay.end = None;
                 stay.silences.push((stay.counted, now));
             }
+            Some(stay) if matches!(stay.end, Some((_, _, End::Revoked))) => stay.end = None,
             _ => self.stays.push(Stay::new(key, false, (height, now))),
         }
     }

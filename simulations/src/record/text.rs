@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::Manifest;
@@ -33,7 +34,33 @@ pub(super) fn write(charter: &Charter, history: &History) -> String {
     for (index, stay) in history.stays.iter().enumerate() {
         let _ = silences(&mut text, index, stay);
     }
+    for (at, change) in &history.changes {
+        text += &match field_of(charter, history, *change) {
+            Some(field) => format!("\n[[faults]]\nkind = \"change\"\nat = \"{}\"\n{field}\n", moment(*at)),
+            None => format!("\n# This change concerns none of the peers: {change}.\n"),
+        };
+    }
     text
+}
+
+/// An owner's change as a scenario has it.
+fn field_of(charter: &Charter, history: &History, change: Change) -> Option<String> {
+    let peer = |key| history.stays.iter().rposition(|stay| stay.key == key);
+    Some(match change {
+        Change::End(tokens) => {
+            format!("end = {}", tokens.saturating_sub(charter.manifest.origin.progress().tokens).min(1 << 60))
+        }
+        Change::LearningRate(rate) => {
+            format!("learning-rate-factor = {:?}", f64::from(rate) / f64::from(Change::WHOLE_RATE))
+        }
+        Change::Period(steps) => format!("period = {steps}"),
+        Change::Pause | Change::Resume => format!("pause = {}", change == Change::Pause),
+        Change::Ban(key) => format!("ban = {}", peer(key)?),
+        Change::Unban(key) => format!("unban = {}", peer(key)?),
+        Change::Owner(key) => format!("owner = {}", peer(key)?),
+        Change::Rollback(rollback) => format!("rollback = {}", rollback.height),
+        _ => return None,
+    })
 }
 
 fn head(text: &mut String, charter: &Charter, history: &History) -> std::fmt::Result {
@@ -151,7 +178,7 @@ fn peer(text: &mut String, index: usize, stay: &Stay, usual: Option<u32>) -> std
             writeln!(text, "# It fell silent and was a member until height {height}; here it leaves.")?;
             writeln!(text, "leave = \"{}\"", moment(stay.counted))
         }
-        Some((_, _, End::Silent)) | None => Ok(()),
+        Some((_, _, End::Silent | End::Revoked)) | None => Ok(()),
     }
 }
 

@@ -3,14 +3,16 @@
 use std::ops::RangeInclusive;
 
 use driftless_protocol::agreed::manifest::text;
-use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::Command;
 use serde::Deserialize;
 
+use super::changes::ChangeForm;
 use super::{Duration, ScenarioError, moment, per_mille, wrong};
 use crate::faults::{self, Fault};
 use crate::random::Random;
 use crate::search::Wish;
+use crate::setup::Setup;
 
 /// The allowed slowdown factors.
 pub(super) const FACTORS: RangeInclusive<u32> = 1..=1000;
@@ -77,6 +79,8 @@ pub(super) enum FaultForm {
         at: Span,
         peer: usize,
     },
+    /// The owner changes the session.
+    Change(ChangeForm),
     /// A user command.
     Wish {
         #[serde(with = "text::span")]
@@ -112,13 +116,13 @@ impl FaultForm {
         &self,
         random: &mut Random,
         regions: &[String],
-        faults: &mut Vec<(Time, Fault)>,
+        setup: &mut Setup,
         wishes: &mut Vec<Wish>,
     ) -> Result<(), ScenarioError> {
         if self.span().is_some_and(|(at, until)| until <= at) {
             return Err(wrong("faults", "`until` must be later than `at`"));
         }
-        let count = regions.len();
+        let (count, faults) = (regions.len(), &mut setup.faults);
         let there = |peer: usize| match peer < count {
             true => Ok(peer),
             false => Err(wrong(
@@ -171,6 +175,7 @@ impl FaultForm {
                 let seed = random.below(u64::MAX);
                 faults.push((moment(*at), Fault::Flip { peer: there(*peer)?, seed }));
             }
+            FaultForm::Change(changes) => changes.add_to(setup)?,
             FaultForm::Wish { at, peer, wish } => {
                 let command = match wish {
                     WishForm::Pause => Command::Pause,

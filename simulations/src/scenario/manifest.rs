@@ -228,9 +228,8 @@ impl<'a> Draft<'a> {
             && !draft.data.is_private()
             && requested.rules.is_none()
         {
-            let mut extensions = draft.extensions();
-            (draft.admission, extensions.owner) = (Admission::Invitation { issuer: founder }, Some(founder));
-            draft.set_extensions(extensions);
+            draft.admission = Admission::Invitation { issuer: founder };
+            draft.set_owner(Some(founder));
         }
         let settings = settings::decide(draft, &requested);
         let chosen = Chosen { name: Some(settings.method), worth: settings.worth };

@@ -1,5 +1,6 @@
 //! Scenarios: simulations described in TOML. `docs/scenarios.md` is their reference.
 
+mod changes;
 #[allow(unreachable_pub)]
 mod cost;
 #[allow(unreachable_pub)]

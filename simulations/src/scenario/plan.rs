@@ -113,7 +113,7 @@ impl Scenario {
         }
         for (index, fault) in self.faults.iter().enumerate() {
             let mut random = Random::new(self.seed, &format!("fault {index}"));
-            fault.happen(&mut random, &regions, &mut setup.faults, &mut wishes)?;
+            fault.happen(&mut random, &regions, &mut setup, &mut wishes)?;
         }
         setup.faults.sort_by_key(|(at, _)| *at);
         Ok((Plan { setup, wishes, regions }, chosen))

@@ -2,6 +2,7 @@
 
 mod cut;
 mod draw;
+mod remedies;
 mod shrink;
 mod trial;
 mod volunteers;

@@ -88,6 +88,10 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     for wish in &draw.wishes {
         world.command(wish.at, wish.peer, wish.command);
     }
+    if world.charter().features.recovery && draw.setup.manifest.stop_at.is_none() {
+        let has_recovered = super::remedies::recover(&mut world, draw, END).map_err(violated)?;
+        return if has_recovered { Ok(world.trace()) } else { Err(Finding::Stuck(standing(&world))) };
+    }
     world.run_until(draw.faults_end() + UNBAR_AFTER, |_| false).map_err(violated)?;
     for peer in 0..draw.setup.peers.len() {
         world.command(world.now(), peer, Command::VoteAgain);
@@ -102,7 +106,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     };
     let is_paused = |world: &World| world.certified().control.is_paused();
     while world.run_until(END, |world| over(world) || is_paused(world)).map_err(violated)? && !over(&world) {
-        // An owner that restarts forgets what it has asked for, so its user asks again.
+        // A simulated owner that restarts forgets what it has asked for, so its user asks again.
         world.fault(Fault::Change(Change::Resume)).map_err(violated)?;
         if world.now() >= END || world.run_until(world.now() + UNBAR_AFTER, over).map_err(violated)? {
             break;

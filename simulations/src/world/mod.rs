@@ -6,6 +6,7 @@
 //! the loop, `effects.rs` applies the sessions' outputs, and `faults.rs` injects faults.
 
 mod dispatch;
+mod recovery;
 mod usage;
 mod validation;
 
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::agreed::block::{CertifiedBlock, Height, Slot};
+use driftless_protocol::agreed::block::{CertifiedBlock, Change, Height, Slot};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -101,6 +102,8 @@ pub struct World {
     pub(crate) decided: Vec<Decided>,
     /// Certified blocks as the disks share them.
     blocks: BTreeMap<Height, Vec<Arc<CertifiedBlock>>>,
+    /// The heights to which a rollback is scheduled, with their states once they are certified.
+    rollback_states: BTreeMap<Height, Option<(CertifiedBlock, State)>>,
     /// The latest candidate states by the names of their jobs.
     pub(crate) candidates: VecDeque<(Hash, Computed)>,
     /// Validation losses by the digests of what was evaluated.
@@ -178,6 +181,7 @@ impl World {
             nominal,
             decided: Vec::new(),
             blocks: BTreeMap::new(),
+            rollback_states: BTreeMap::new(),
             candidates: VecDeque::new(),
             evaluated: BTreeMap::new(),
             random: Random::new(setup.seed, "world"),
@@ -191,7 +195,7 @@ impl World {
             world.schedule(world.peers[peer].setup.start, Scheduled::Start(peer));
         }
         for (at, fault) in setup.faults {
-            world.schedule(at, Scheduled::Fault(fault));
+            world.inject(at, fault);
         }
         Ok(world)
     }
@@ -293,6 +297,9 @@ impl World {
 
     /// Schedules a fault.
     pub fn inject(&mut self, at: Time, fault: Fault) {
+        if let Fault::Change(Change::Rollback(rollback)) = fault {
+            self.rollback_states.entry(rollback.height).or_default();
+        }
         self.schedule(at, Scheduled::Fault(fault));
     }
 

@@ -15,7 +15,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 use crate::support::{at, complete, has_event, report, until, world};
 
 /// A coordinator that trains as well, and sites that take 1 to 8 times as long for a step. Odd seeds have rules 7.
-fn setup(seed: u64, sites: u64, rounds: u64) -> Setup {
+pub(crate) fn setup(seed: u64, sites: u64, rounds: u64) -> Setup {
     let mut setup = Setup::small(seed, 1);
     setup.manifest.method = Method::FedCompass(FedCompass::of(20, Codec::F32));
     setup.manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };

@@ -43,6 +43,7 @@ mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells
 mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
+mod recovery; // rollbacks, forks, and voters that switch off
 mod sweeps; // tables, figures and shards
 mod textbook; // the paper's loop without a session
 mod timed_rounds;

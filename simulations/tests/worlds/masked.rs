@@ -14,7 +14,7 @@ use crate::support::{at, closings, complete, has_event, report, until, world};
 const ALL_RULES: [u32; 3] = [TABLE_RULES, STRICT_RULES, EXTENSIBLE_RULES];
 
 /// A coordinator and four other sites.
-fn setup(rules: u32, seed: u64, rounds: u64) -> Setup {
+pub(crate) fn setup(rules: u32, seed: u64, rounds: u64) -> Setup {
     let mut setup = Setup::small(seed, 1);
     mask(&mut setup, rules);
     // As with FedAvg, a round waits for all who are there.

@@ -4,6 +4,7 @@ mod consent;
 mod credit;
 mod dashboard;
 mod limits;
+mod mishaps;
 mod operations;
 mod organizer;
 mod several_sessions;
@@ -92,4 +93,22 @@ fn waits(node: &mut Running, phrase: &str) {
 #[track_caller]
 fn both_are_counted(node: &mut Running) {
     node.until("a block that counts two", |line| line["closed"][0]["counted"] == 2);
+}
+
+fn key(user: &User) -> String {
+    user.objects("identity")[0]["key"].as_str().unwrap().to_owned()
+}
+
+fn number(line: &Value, field: &str) -> u64 {
+    line[field].as_u64().unwrap_or_else(|| panic!("no {field} in {line}"))
+}
+
+fn last_block(node: &mut Running) -> Value {
+    node.until("the last block", |line| line["last"] == true)
+}
+
+/// The flags with which a node gets its former addresses again.
+fn listen_flags(node: &Running) -> String {
+    let addresses = node.events("started").next().unwrap()["addresses"].as_array().unwrap();
+    addresses.iter().map(|address| format!(" --listen {}", address.as_str().unwrap())).collect()
 }

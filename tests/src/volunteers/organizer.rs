@@ -4,24 +4,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-fn key(user: &User) -> String {
-    user.objects("identity")[0]["key"].as_str().unwrap().to_owned()
-}
-
-fn number(line: &Value, field: &str) -> u64 {
-    line[field].as_u64().unwrap_or_else(|| panic!("no {field} in {line}"))
-}
-
-fn last_block(node: &mut Running) -> Value {
-    node.until("the last block", |line| line["last"] == true)
-}
-
-/// The flags with which a node gets its former addresses again.
-fn listen_flags(node: &Running) -> String {
-    let addresses = node.events("started").next().unwrap()["addresses"].as_array().unwrap();
-    addresses.iter().map(|address| format!(" --listen {}", address.as_str().unwrap())).collect()
-}
-
 /// The story of docs/sessions.md. Only the model and the pace differ from the defaults, and the members volunteer to vote.
 #[test]
 fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {

@@ -3,35 +3,37 @@
 use std::path::Path;
 
 use clap::{ArgGroup, Args};
-use driftless_protocol::agreed::block::Change;
+use driftless_protocol::agreed::block::{Change, Rollback};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
 use serde_json::Value;
 
 use super::guests::resolve;
-use super::sessions::{SessionArgument, about, not_running};
-use crate::daemon::local_socket::{AskError, Verb, ask};
+use super::sessions::{SessionArgument, about, ask_running, show_warning};
+use crate::daemon::local_socket::Verb;
+use crate::earlier::Earlier;
 use crate::error::CommandError;
-use crate::offline;
+use crate::offline::{self, Offline};
 use crate::store::Folder;
 use crate::terminal::output::Output;
+use crate::terminal::prompt;
 
 /// Change a running session for all members. Only its owner can, who is the creator at first.
 ///
-/// Each change is signed and enters a block, and holds from the next one on. `driftless revoke` removes a member or revokes an
+/// The changes are signed, enter one block together, and hold from the next one on. `driftless revoke` removes a member or revokes an
 /// invitation in the same way, and `driftless verify` lists all changes.
 #[derive(Debug, Clone, Args)]
 #[command(
     group = ArgGroup::new("changes").required(true).multiple(true),
     override_usage = "driftless change [OPTIONS] [SESSION]",
-    after_help = "Examples:\n  driftless change plays --learning-rate 50% --end 20M\n  driftless change --pause"
+    after_help = "Examples:\n  driftless change plays --learning-rate 50% --end 20M\n  driftless change --rollback best\n  driftless change --pause"
 )]
 pub(crate) struct Options {
     /// The session.
     #[command(flatten)]
     which: SessionArgument,
     /// End at this total of counted tokens, such as 20M. The learning rate schedule is fitted to it.
-    #[arg(long, group = "changes", value_name = "TOKENS", value_parser = quantity::count)]
+    #[arg(long, group = "changes", value_name = "TOKENS", value_parser = end)]
     end: Option<u64>,
     /// The peak learning rate: a percentage of the one that the session was created with, or a number as for `new`. Muon's rate
     /// changes in proportion.
@@ -40,6 +42,9 @@ pub(crate) struct Options {
     /// The inner steps between two exchanges.
     #[arg(long, group = "changes", value_name = "STEPS")]
     period: Option<u32>,
+    /// Return to an earlier model: `best`, or a height that `driftless status` lists. A later rise of the learning rate is undone too.
+    #[arg(long, group = "changes", value_name = "STATE")]
+    rollback: Option<Earlier>,
     /// Pause training for all members.
     #[arg(long, group = "changes", conflicts_with = "resume")]
     pause: bool,
@@ -52,8 +57,8 @@ pub(crate) struct Options {
     /// Make this member the owner. Only it can then change the session, or hand that right back.
     #[arg(long, group = "changes", value_name = "KEY")]
     owner: Option<String>,
-    /// Confirm an --end that has been reached already, which ends the session now.
-    #[arg(long, requires = "end")]
+    /// Confirm a change that looks mistyped, or an --end that has been reached already, which ends the session now.
+    #[arg(long)]
     yes: bool,
 }
 
@@ -61,6 +66,11 @@ pub(crate) struct Options {
 enum LearningRate {
     Percent(f64),
     Peak(f64),
+}
+
+fn end(text: &str) -> Result<u64, String> {
+    let tokens: u64 = quantity::count(text).map_err(|error| error.to_string())?;
+    if tokens <= 1 << 60 { Ok(tokens) } else { Err("a session can count at most 2^60 tokens".into()) }
 }
 
 fn rate(text: &str) -> Result<LearningRate, &'static str> {
@@ -87,7 +97,7 @@ impl LearningRate {
                         "note: this session multiplies its learning rate by the number of peers, up to {most} times"
                     ));
                 }
-                peak / f64::from(manifest.training.learning_rate)
+                f64::from(peak as f32 / manifest.training.learning_rate)
             }
         };
         Ok(Change::LearningRate((factor * f64::from(Change::WHOLE_RATE)).round() as u32))
@@ -103,9 +113,12 @@ impl Options {
         let rate = |rate: LearningRate| {
             rate.change(offline::pick(folder, self.which.session.as_deref())?.manifest()?.manifest(), output)
         };
+        let (rollback, earlier_rate) =
+            self.rollback.map(|to| self.prepare_rollback(folder, to, output)).transpose()?.unzip();
         let changes = [
             self.pause.then_some(Change::Pause),
-            self.learning_rate.map(rate).transpose()?,
+            rollback,
+            self.learning_rate.map(rate).transpose()?.or(earlier_rate.flatten()),
             self.period.map(Change::Period),
             key(&self.unban)?.map(Change::Unban),
             self.end.map(Change::End),
@@ -114,20 +127,45 @@ impl Options {
         ];
         Ok(changes.into_iter().flatten().collect())
     }
+
+    /// Stores the parameters for the node. Also returns that state's learning rate, if the present one is higher.
+    fn prepare_rollback(
+        &self,
+        folder: &Folder,
+        to: Earlier,
+        output: Output,
+    ) -> Result<(Change, Option<Change>), CommandError> {
+        let latest = Offline::load(offline::pick(folder, self.which.session.as_deref())?)?;
+        let (head, present_rate) = (latest.state.control.height, latest.state.control.rate_in_millionths());
+        let earlier = latest.at(Some(to), output)?;
+        let block = earlier.certified()?.ok_or_else(|| {
+            CommandError::Failed("that state has no certified block here; choose a later one".into())
+        })?;
+        let (rollback, blob) = Rollback::to(&block, &earlier.state, head.max(block.block.height));
+        earlier.folder.put_blob(&blob)?;
+        let rate = earlier.state.control.rate_in_millionths();
+        Ok((Change::Rollback(rollback), (rate < present_rate).then_some(Change::LearningRate(rate))))
+    }
 }
 
 pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     let changes = options.changes(&folder, output)?;
-    let question = about(Verb::Change, &options.which).changing(changes.clone()).meant(options.yes);
-    let objects = match ask(&folder, question).await {
-        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
-        result => result?,
-    };
+    let question = about(Verb::Change, &options.which).changing(changes.clone());
+    let mut objects =
+        ask_running(&folder, question.clone().meant(options.yes).interactively(prompt::is_possible(output)))
+            .await?;
+    if let Some(doubts) = objects.first().and_then(|object| object.get("doubts")?.as_str()) {
+        if !prompt::confirm(&format!("{doubts}. Make this change?"), output).await {
+            return Err(CommandError::Failed("nothing was changed".into()));
+        }
+        objects = ask_running(&folder, question.meant(true)).await?;
+    }
     for (change, object) in changes.iter().zip(&objects) {
+        show_warning(object, output);
         output.result(object, || match object.get("height").and_then(Value::as_u64) {
             Some(height) => format!("after height {height}, {change}"),
-            None => format!("not in effect yet: {change}. It needs a block, and this peer keeps submitting it until it is stopped"),
+            None => format!("not in effect yet: {change}. It needs a block. This peer keeps submitting it, also after a restart"),
         });
     }
     Ok(())

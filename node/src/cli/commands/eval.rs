@@ -9,7 +9,7 @@ use driftless_protocol::agreed::state::State;
 use driftless_tables::{Reading, Sheet};
 use serde_json::json;
 
-use super::StateArgument;
+use super::{EarlierFlags, StateArgument};
 use crate::cli::flags::{ColumnFlag, TableFileFlags};
 use crate::daemon::settings::threads;
 use crate::engine::data::data_in;
@@ -23,9 +23,7 @@ use crate::error::CommandError;
 use crate::files;
 use crate::inference::evaluator;
 use crate::offline::{self, Offline};
-use crate::privacy::Ledger;
 use crate::session::node::NodeError;
-use crate::store::validation;
 use crate::terminal::output::Output;
 use driftless_tables::preparation::{Dataset, Prepared};
 use driftless_tables::preparation::{Reads, load_tokenizer};
@@ -56,9 +54,8 @@ pub(crate) struct Options {
     /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
-    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
-    #[arg(long)]
-    pub best: bool,
+    #[command(flatten)]
+    pub earlier: EarlierFlags,
     #[command(flatten)]
     pub columns: ColumnFlag,
     #[command(flatten)]
@@ -69,7 +66,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let columns = &options.columns.names[..];
     let offline =
-        or_best(load_built_in(dir, options.state.session.as_deref(), output)?, options.best, output)?;
+        load_built_in(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
     if options.table_files.settings() != TableSettings::default()
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {
@@ -158,23 +155,6 @@ fn comparison(loss: f64, shared: &Quality, alone: &Measured) -> String {
         line("shared model", loss, shared),
         line("this site alone", alone.loss, &alone.quality)
     )
-}
-
-/// With `--best`, replaces the latest state by the one with the lowest validation loss.
-pub(crate) fn or_best(offline: Offline, best: bool, output: Output) -> Result<Offline, CommandError> {
-    if !best {
-        return Ok(offline);
-    }
-    let Some((state, _)) = validation::best(&offline.folder, &offline.charter)? else {
-        return Err(CommandError::Failed(match offline.charter.features.validation {
-            true => "no state has been validated in this folder yet; train first, or leave out --best".into(),
-            false => "--best needs a session on a table under rules 6".into(),
-        }));
-    };
-    if !matches!(Ledger::open(&offline.folder), Ok(None)) {
-        output.note("warning: the best state was chosen with this site's validation rows, which its privacy budget does not cover");
-    }
-    Ok(Offline { state, ..offline })
 }
 
 /// The reader of tables that are not the session's own. It tells the user what it makes of these `files`.

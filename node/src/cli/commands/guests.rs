@@ -13,9 +13,9 @@ use serde_json::{Map, Value};
 
 use super::identity::key;
 use super::join::read_invitation;
-use super::sessions::{SessionArgument, about, not_running};
+use super::sessions::{SessionArgument, about, ask_running, show_warning};
 use crate::daemon::local_socket::text_of;
-use crate::daemon::local_socket::{AskError, Verb, ask};
+use crate::daemon::local_socket::{Verb, ask};
 use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::session::admissions::InvitationBook;
@@ -158,10 +158,7 @@ pub(crate) async fn revoke(
             .revoking(ticket.key())
             .meant(is_own)
     };
-    let objects = match ask(&folder, question).await {
-        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
-        result => result?,
-    };
+    let objects = ask_running(&folder, question).await?;
     objects.iter().for_each(|object| report(object, is_key, output));
     Ok(())
 }
@@ -178,6 +175,7 @@ fn report(object: &Map<String, Value>, is_key: bool, output: Output) {
              submitting it, also after a restart"
         ),
     });
+    show_warning(object, output);
     if is_key && flag("known") == Some(false) {
         output.note(&format!(
             "note: this peer knows no current member, follower or invitation with the key {key}"

@@ -18,6 +18,7 @@ use crate::privacy::log::Logbook;
 use crate::silos::{self, Silo};
 use crate::store::ChainReader;
 use crate::store::held_out::{self, Figures};
+use crate::store::notes::{CLIPPED, Clipped};
 use crate::store::validation::{self, Metrics};
 use crate::terminal::output::{Output, columns};
 use crate::terminal::report::{noise_parts, noise_text};
@@ -69,6 +70,8 @@ struct Row<'a> {
     /// The differential privacy that it has declared.
     #[serde(skip_serializing_if = "Option::is_none")]
     noise: Option<DeclaredNoise>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clipped: Option<&'a Clipped>,
 }
 
 #[derive(Debug, Serialize)]
@@ -165,8 +168,8 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
     let credit = verify::credit(&folder, &charter)?;
     let none = Total::default();
-    let reported = held_out::all(&folder);
-    let (members, validated) = (&state.control.members, validation::latest(&folder));
+    let (reported, clipped) = (held_out::all(&folder), CLIPPED.read(&folder));
+    let (members, validated) = (&state.control.members, validation::LATEST.read(&folder));
     let total = |key| credit.totals.get(key).unwrap_or(&none);
     let rows = members.iter().map(|member| Row {
         event: "member",
@@ -178,16 +181,15 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         silo: silos.get(&member.key),
         held_out: reported.get(&member.key),
         validation: validated.get(&member.key),
+        clipped: clipped.get(&member.key),
         noise: state.control.declaration(&member.key).and_then(|declared| declared.noise).map(|noise| {
             let (unit, epsilon) = noise_parts(noise);
             DeclaredNoise { unit, epsilon }
         }),
     });
     let rows: Vec<Row<'_>> = rows.collect();
-    let former = credit
-        .totals
-        .iter()
-        .filter(|(key, total)| total.updates > 0 && state.control.index_of(key).is_none());
+    let former =
+        credit.totals.iter().filter(|(key, total)| total.tokens > 0 && state.control.index_of(key).is_none());
     let former: Vec<_> = former
         .map(|(key, total)| Former { event: "former_member", member: *key, totals: Totals::of(total) })
         .collect();
@@ -213,6 +215,12 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     sum.iter().for_each(|sum| output.text(sum));
     for row in &rows {
         row.noise.iter().for_each(|noise| output.text(&noise_text(row.member, noise.unit, noise.epsilon)));
+    }
+    for (key, Clipped { updates, last_height }) in &clipped {
+        output.text(&format!(
+            "Clipped as too long: {updates} of the updates of {}, the last at height {last_height}",
+            key.short()
+        ));
     }
     for key in Logbook::read(&folder)?.iter().flat_map(Logbook::followers) {
         output.text(&format!("Follower: {key}"));

@@ -36,9 +36,28 @@ pub mod verify;
 
 use clap::Args;
 
+use crate::earlier::Earlier;
+
 /// Selects the session whose stored state a command reads.
 #[derive(Debug, Clone, Default, Args)]
 pub struct StateArgument {
     /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: Option<String>,
+}
+
+/// Selects an earlier state instead of the latest.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct EarlierFlags {
+    /// Use the session's state with the lowest measured loss instead of its latest.
+    #[arg(long)]
+    pub best: bool,
+    /// Use the session's state at this height. `driftless status` lists those that are kept.
+    #[arg(long, conflicts_with = "best")]
+    pub height: Option<u64>,
+}
+
+impl EarlierFlags {
+    pub(crate) fn choice(self) -> Option<Earlier> {
+        self.height.map(Earlier::Height).or(self.best.then_some(Earlier::Best))
+    }
 }

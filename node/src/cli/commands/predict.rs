@@ -9,7 +9,8 @@ use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
-use super::eval::{ROWS, load_built_in, or_best, predictor, reader_of};
+use super::EarlierFlags;
+use super::eval::{ROWS, load_built_in, predictor, reader_of};
 use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
 use crate::engine::predictor::Predictor;
@@ -34,9 +35,8 @@ pub(crate) struct Options {
     /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
-    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
-    #[arg(long)]
-    pub best: bool,
+    #[command(flatten)]
+    pub earlier: EarlierFlags,
     #[command(flatten)]
     pub table_files: TableFileFlags,
 }
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 }
 
 fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = or_best(load_built_in(dir, Some(&options.session), output)?, options.best, output)?;
+    let offline = load_built_in(dir, Some(&options.session), output)?.at(options.earlier.choice(), output)?;
     let predictor = predictor(&offline, options.threads, output)?;
     let reader = reader_of(
         &offline,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 
-use super::sessions::needed_by;
+use super::sessions::harm_of_leaving;
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
 use crate::offline;
@@ -35,9 +35,8 @@ pub(crate) async fn run(options: &RemoveArguments, dir: &Path, output: Output) -
     let name = manifest.as_ref().map_or(id, |signed| &signed.manifest().name);
     let size = folder_size(session.path());
     if !options.yes {
-        let others = needed_by(&folder, &session).ok().flatten();
-        let warning = others
-            .map(|others| format!(" Its {others} other members cannot go on without this peer's vote."));
+        let warning =
+            harm_of_leaving(&folder, &session).ok().flatten().map(|harm| format!(" Note that {harm}."));
         let question =
             format!("Delete {name} with its model ({})?{}", bytes(size), warning.unwrap_or_default());
         if !prompt::is_possible(output) {

@@ -5,8 +5,8 @@ use std::path::Path;
 use clap::Args;
 use serde_json::json;
 
-use super::StateArgument;
 use super::eval::load_built_in;
+use super::{EarlierFlags, StateArgument};
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::inference::generation::{
@@ -45,11 +45,14 @@ pub(crate) struct Options {
     /// Continue after an EOS token.
     #[arg(long)]
     pub ignore_eos: bool,
+    #[command(flatten)]
+    pub earlier: EarlierFlags,
 }
 
 /// Generates and prints text.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
+    let offline =
+        load_built_in(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
     let stops = if options.ignore_eos { Vec::new() } else { settings.stops() };

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use clap::Args;
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Change;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::identity::key;
-use crate::daemon::foreground::needs_yes;
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{AskError, Question, Verb, ask};
 use crate::daemon::saved::{has_left, mark_left};
+use crate::daemon::standing::{Standing, needs_yes};
 use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::session::wait::Wait;
@@ -64,11 +65,11 @@ pub struct EndArguments {
 
 /// Replace the voters of an elected session after too many of them have left permanently.
 ///
-/// Only the session's creator can do this. If the creator is gone too, use `new --from` to continue in a new
+/// Only the session's owner can do this. If the owner is gone too, use `new --from` to continue in a new
 /// session. The new voters are the voters and candidates that are reachable now, or those given with
 /// --voters. The reset is cancelled if a peer shows a later block than this peer has; an unreachable peer
-/// with a later block will have to join again. The outcome appears in `status` and in the running node's
-/// output.
+/// with a later block will have to join again. The command waits for the new voters' first block, and fails
+/// without it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless reset plays --yes")]
 pub struct ResetArguments {
@@ -84,10 +85,7 @@ pub struct ResetArguments {
 /// Shows the running sessions.
 pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
-    let objects = match ask(&folder, about(Verb::Status, which)).await {
-        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
-        result => result?,
-    };
+    let objects = ask_running(&folder, about(Verb::Status, which)).await?;
     if objects.is_empty() {
         output
             .note("the node is running without a session; `driftless join` or `driftless new` gives it one");
@@ -103,14 +101,28 @@ pub(crate) fn about(verb: Verb, which: &SessionArgument) -> Question {
     Question::new(verb, which.session.clone())
 }
 
+/// Like [`ask`], but says how to start a node if none is running.
+pub(super) async fn ask_running(
+    folder: &Folder,
+    question: Question,
+) -> Result<Vec<Map<String, Value>>, CommandError> {
+    match ask(folder, question).await {
+        Err(AskError::NotRunning { .. }) => Err(not_running(folder)),
+        result => Ok(result?),
+    }
+}
+
+pub(super) fn show_warning(answer: &Map<String, Value>, output: Output) {
+    if let Some(warning) = answer.get("warning").and_then(Value::as_str) {
+        output.note(&format!("warning: {warning}"));
+    }
+}
+
 /// Sends a request and prints a confirmation.
 pub(crate) async fn send_request(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     let (verb, is_offline) = (question.command, question.offline);
-    let objects = match ask(&folder, question).await {
-        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
-        result => result?,
-    };
+    let objects = ask_running(&folder, question).await?;
     let done = match verb {
         Verb::Pause if is_offline => {
             "goes offline until `driftless resume`; this peer neither follows nor votes"
@@ -120,7 +132,7 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         Verb::Vote => "takes part again from the next block on",
         Verb::Finish => "will finish the current slot, then this peer leaves",
         Verb::Leave => "is being left; its folder is kept",
-        Verb::Reset => "is resetting its voters; `driftless status` shows the outcome",
+        Verb::Reset => "goes on with new voters",
         Verb::Stop => "is stopping",
         _ => "answered",
     };
@@ -128,6 +140,7 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         let is_held = verb == Verb::Resume && object.get("note").is_some();
         let done = if is_held { "is not paused on this peer, but does not train yet" } else { done };
         output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));
+        show_warning(object, output);
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));
         }
@@ -135,7 +148,7 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
     Ok(())
 }
 
-/// Asks the creator's node to reset the committee.
+/// Asks the owner's node to reset the committee.
 pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) -> Result<(), CommandError> {
     let ResetArguments { end, seats } = options;
     if !end.yes {
@@ -174,9 +187,9 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
         return Err(CommandError::Failed(format!("this peer has already left {}", manifest.manifest().name)));
     }
     if !options.yes
-        && let Some(others) = needed_by(&folder, &session)?
+        && let Some(harm) = harm_of_leaving(&folder, &session)?
     {
-        return Err(CommandError::Failed(needs_yes(others)));
+        return Err(CommandError::Failed(needs_yes(&harm)));
     }
     mark_left(&folder, manifest.id(), true);
     let prefix = session.prefix().unwrap_or_default();
@@ -193,8 +206,11 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
     Ok(())
 }
 
-/// The number of other members, if the stored state shows that the session cannot continue without this peer.
-pub(super) fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, CommandError> {
+/// Why the session cannot continue without this peer, if the stored state shows that.
+pub(super) fn harm_of_leaving(
+    folder: &Folder,
+    session: &SessionFolder,
+) -> Result<Option<String>, CommandError> {
     let Some(key) = folder.identity()?.map(|signer| signer.key()) else { return Ok(None) };
     let failed = |error| {
         CommandError::Failed(format!(
@@ -203,13 +219,7 @@ pub(super) fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Opti
         ))
     };
     let offline = Offline::load(session.clone()).map_err(failed)?;
-    let control = &offline.state.control;
-    let over = offline.charter.is_complete(control);
-    let seats = control.seats.len();
-    let all_needed = offline.charter.quorum(seats) == seats;
-    let needed = all_needed && control.seat_of(&key).is_some() && !over;
-    let others = control.members.iter().filter(|member| member.key != key).count();
-    Ok((needed && others > 0).then_some(others))
+    Ok(Standing::of(offline.charter, offline.state.control, key).harm_of_leaving())
 }
 
 /// The error for a folder with no running node, suggesting how to start one.
@@ -283,8 +293,16 @@ fn status_text(object: &Map<String, Value>) -> String {
     ]);
     let validation = object.get("validation_loss").and_then(Value::as_f64);
     lines.extend(validation.map(|loss| format!("  model    validation loss {loss:.3}")));
+    let heights =
+        object.get("kept_heights").and_then(Value::as_array).into_iter().flatten().map(Value::to_string);
+    let best = object.get("best_height").and_then(Value::as_u64).map(|height| format!("{height} (best)"));
+    let kept: Vec<String> = heights.chain(best).collect();
+    lines.extend((!kept.is_empty()).then(|| format!("  kept     the states of heights {}", kept.join(", "))));
+    let pending = object.get("pending_changes").and_then(|changes| Vec::<Change>::deserialize(changes).ok());
+    lines.extend(pending.iter().flatten().map(|change| format!("  pending  {change}")));
     let labels = [
         ("depends_on", "voters"),
+        ("voters_warning", "voters"),
         ("disk", "disk"),
         ("barred", "barred"),
         ("warning", "warning"),

@@ -1,10 +1,10 @@
-//! A session that continues from another session's latest state.
+//! A session that continues from another session's state.
 
 use std::path::Path;
 
 use driftless_compute::DataError;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::manifest::{Admission, Manifest};
 use driftless_protocol::model::Model;
 use driftless_tables::preparation::{self, OtherSamples};
 
@@ -13,6 +13,7 @@ use super::texts::TextOptions;
 use crate::creation::request::{Created, Creator, Request, Voters};
 use crate::creation::successor::SuccessionError;
 use crate::creation::{hub, successor};
+use crate::earlier::Earlier;
 use crate::error::CommandError;
 use crate::offline;
 use crate::store::SessionFolder;
@@ -23,6 +24,8 @@ use crate::terminal::verification::with_progress;
 pub(crate) struct Parent {
     pub folder: SessionFolder,
     pub manifest: Box<Manifest>,
+    /// The state to continue from, unless it is the latest.
+    pub earlier: Option<Earlier>,
     /// The model, if one was given; it must be the parent's.
     pub model: Option<Model>,
     pub text: TextOptions,
@@ -96,6 +99,11 @@ impl Parent {
                 "note: the last {} blocks are ignored because their contributions are not stored in the folder",
                 parent.missing
             ));
+        }
+        let parent = parent.at(self.earlier, output)?;
+        if self.manifest.admission == Admission::Open && !request.is_open {
+            output
+                .note("note: unlike its parent, this session needs an invitation; --open lets anybody join");
         }
         let mut inherited = successor::as_changed(&parent)?;
         // An end that nobody asked for follows the schedule.

@@ -14,6 +14,7 @@ pub(crate) enum Scope {
     BuiltInModel,
     NamedModel,
     Pretrained,
+    Parent,
     Script,
     Dataset,
     Tokenizer,
@@ -66,6 +67,7 @@ impl Scope {
                 (matches!(source, Untrained(_) | Table(_) | Parent(_)), "to a built-in model")
             }
             Scope::Pretrained => (matches!(source, Pretrained(_)), "to a pretrained model"),
+            Scope::Parent => (matches!(source, Parent(_)), "if --from names a session"),
             Scope::Script => (matches!(source, Script(_)), "to the model of a training script"),
             Scope::Dataset => (!matches!(source, Script(_)), "to the built-in engine"),
             Scope::Tokenizer => (

@@ -1,4 +1,4 @@
-//! Creates a session that continues from the latest certified state of another session.
+//! Creates a session that continues from a certified state of another session.
 //!
 //! The new session inherits all arrays bit for bit, the model, method, training and data configuration, the
 //! dataset position after the last leased sample, and the token count, so the learning rate schedule
@@ -10,6 +10,7 @@
 use std::path::PathBuf;
 
 use driftless_compute::shards::Index;
+use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
@@ -20,15 +21,14 @@ use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
-use driftless_protocol::{Hash, PeerKey};
 
 use crate::creation::config::{
     NewSession, Overrides, TermsError, clip_for, list_file, random_seed, refuse_open_median, rules_for,
 };
 use crate::offline::{Offline, OfflineError};
 use crate::session::node::SessionFiles;
-use crate::store::SessionFolder;
-use crate::verify::{Problem, Step, verify};
+use crate::store::{self, SessionFolder};
+use crate::verify::{Problem, Step, charter_of, credit, verify};
 
 /// The creator's options for a session that continues from another.
 #[derive(Debug, Clone)]
@@ -175,14 +175,17 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
     if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
         *learning_rate *= control.rate_factor();
     }
-    set_owner(&mut manifest, None);
+    manifest.set_owner(None);
     Ok(manifest)
 }
 
-fn set_owner(manifest: &mut Manifest, owner: Option<PeerKey>) {
-    let mut extensions = manifest.extensions();
-    extensions.owner = owner;
-    manifest.set_extensions(extensions);
+/// Lets the totals in a new session's folder begin with the parent's tokens and names. Updates count afresh, like rounds.
+pub(crate) fn inherit_credit(parent: &SessionFolder, own: &SessionFolder) -> Result<(), OfflineError> {
+    let mut credit = credit(parent, &*charter_of(parent)?)?;
+    credit.height = 0;
+    credit.totals.retain(|_, total| total.tokens > 0);
+    credit.totals.values_mut().for_each(|total| total.updates = 0);
+    Ok(store::credit::write(own, credit)?)
 }
 
 /// [`create`] with the `inherited` settings, under the requested `rules`, or else under the newest that can read the parent's dataset.
@@ -246,7 +249,7 @@ pub(crate) fn create_under(
     manifest.set_extensions(extensions);
     let mut manifest = manifest.with_rules(rules)?;
     let owner = manifest.features().extensions.then(|| creator.key());
-    set_owner(&mut manifest, owner);
+    manifest.set_owner(owner);
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(NewSession { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

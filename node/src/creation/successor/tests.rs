@@ -115,6 +115,40 @@ fn the_configuration_is_inherited_unless_overridden() {
     );
 }
 
+/// A new extension fails this test until it is listed here.
+#[test]
+fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
+    let run = Run::of(2);
+    let (parent, mut before) = (parent_of(&run).unwrap(), run.charter.manifest.clone());
+    (before.rules, before.stop_at, before.snapshot_every, before.slowest_link) =
+        (7, Some(1 << 20), 77, 77_777);
+    (before.init_scale, before.max_lag, before.max_contributors) = (0.5, 3, 7);
+    let inherited = serde_json::json!({
+        "nonce": Hash::of(b"nonce"), "repeatable": true, "cooldown": 0.5, "beta1": 0.5, "beta2": 0.75, "rate_scaling": 3,
+        "full_work": true, "tuned_for": 4, "max_site_weight": 9, "hub_datasets": ["hf://datasets/a/b@c"],
+    });
+    before.set_extensions(serde_json::from_value(inherited.clone()).unwrap());
+    let same_access =
+        SuccessionOptions { committee: before.committee.clone(), admission: before.admission, ..options() };
+    let after =
+        create_under(&parent, &before, &same_access, None, &creator()).unwrap().manifest.manifest().clone();
+    let Manifest { name, genesis, origin, .. } = before.clone();
+    assert_eq!(Manifest { name, genesis, origin, ..after.clone() }, before);
+
+    // The creator owns the new session, which waits for nobody.
+    let own = ["owner", "recovery", "min_members"];
+    // These need another model, dataset or method than this session's, and are copied with them.
+    let unused = ["outer_gain", "class_shares", "statistics", "forwarding", "timed_rounds", "epoch_samples"];
+    for (field, value) in serde_json::json!(after.extensions()).as_object().unwrap() {
+        let is_exempt = own.iter().chain(&unused).any(|name| name == field);
+        assert!(
+            is_exempt || inherited.get(field) == Some(value),
+            "decide whether a successor inherits {field}"
+        );
+    }
+    assert!(after.features().recovery && after.features().owner == Some(creator().key()));
+}
+
 /// These methods have no clipping, which other open sessions apply to updates.
 #[test]
 fn sessions_of_one_byte_per_sample_can_be_continued() {

@@ -6,14 +6,15 @@ use driftless_protocol::session::event::{Command, Ending};
 use serde_json::{Value, json};
 
 use super::hosted::Running;
-use super::{Foreground, Opening};
+use super::{Foreground, Opening, changing, resetting};
 use crate::daemon::local_socket::{Question, Request, Verb};
+use crate::daemon::standing::{Standing, needs_yes};
 use crate::offline;
 use crate::session::node::InvitationOptions;
 use crate::store::Pause;
 use crate::terminal::report::short;
 
-type Answer = Result<Vec<Value>, String>;
+pub(super) type Answer = Result<Vec<Value>, String>;
 
 impl Foreground {
     /// Answers a request, now or later.
@@ -65,10 +66,13 @@ impl Foreground {
 
     async fn stop_chosen(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
         self.waits &= question.session.is_some();
-        for session in sessions {
+        let mut objects = confirmations(question, sessions);
+        for (object, session) in objects.iter_mut().zip(sessions) {
+            object["warning"] =
+                self.standing(*session).and_then(|standing| standing.warning_at_stop()).into();
             self.end(*session).await;
         }
-        Ok(confirmations(question, sessions))
+        Ok(objects)
     }
 
     async fn pause(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
@@ -136,10 +140,17 @@ impl Foreground {
                     Err(reason) => Err(reason),
                 }
             }
-            (Verb::Change, _) => match self.change(session, question.changes, question.yes) {
-                Ok(answer) => return drop(tokio::spawn(async move { request.answer(Ok(answer.await)) })),
-                Err(reason) => Err(reason),
-            },
+            (Verb::Change, _) if let Ok(running) = self.running(session) => {
+                let answer = changing::change(running.control.clone(), self.node.key(), question);
+                return drop(tokio::spawn(async move { request.answer(answer.await) }));
+            }
+            (Verb::Reset, _) if let Ok(running) = self.running(session) => {
+                let (done, reset) = (
+                    confirmations(&question, &[session]),
+                    resetting::reset(running.control.clone(), question.seats),
+                );
+                return drop(tokio::spawn(async move { request.answer(reset.await.map(|()| done)) }));
+            }
             _ => self.command(session, &question).await,
         };
         request.answer(answer);
@@ -151,20 +162,26 @@ impl Foreground {
             Verb::Vote => Command::VoteAgain,
             Verb::Finish => Command::Finish,
             Verb::Leave => Command::Leave,
-            Verb::Reset => Command::Reset,
             verb => return Err(format!("{verb:?} is not a command of a session")),
         };
-        if let (Command::Finish | Command::Leave, Some(hosted)) = (command, self.sessions.get_mut(&session)) {
-            if let Some(others) = hosted.needed_by().filter(|_| !question.yes) {
-                return Err(needs_yes(others));
+        let mut objects = confirmations(question, &[session]);
+        if let Command::Finish | Command::Leave = command {
+            let standing = self.standing(session);
+            if let Some(harm) =
+                standing.as_ref().and_then(Standing::harm_of_leaving).filter(|_| !question.yes)
+            {
+                return Err(needs_yes(&harm));
             }
-            hosted.is_ending = true;
+            objects[0]["warning"] = standing.and_then(|standing| standing.warning_at_leave()).into();
+            self.sessions.entry(session).and_modify(|hosted| hosted.is_ending = true);
         }
-        match (command, question.seats.as_slice()) {
-            (Command::Reset, seats @ [_, ..]) => control.reseat(seats.to_vec()).await,
-            _ => control.command(command).await,
-        };
-        Ok(confirmations(question, &[session]))
+        control.command(command).await;
+        Ok(objects)
+    }
+
+    pub(super) fn standing(&self, session: Hash) -> Option<Standing> {
+        let running = self.sessions.get(&session).filter(|hosted| hosted.is_live())?.running.as_ref()?;
+        Standing::running(&running.control.roster(), self.node.key())
     }
 
     /// The sessions that match a name or id prefix; all sessions if none is given.
@@ -243,12 +260,4 @@ fn confirmations(question: &Question, sessions: &[Hash]) -> Vec<Value> {
         .iter()
         .map(|session| json!({ "session": short(*session), "command": question.command }))
         .collect()
-}
-
-/// Why `finish` and `leave` ask for `--yes`.
-pub(crate) fn needs_yes(others: usize) -> String {
-    format!(
-        "there is no quorum without this peer's vote, so leaving also ends the session for its {others} \
-         other members. Use --yes to leave anyway, or stop with Ctrl-C and resume later with `driftless run`"
-    )
 }

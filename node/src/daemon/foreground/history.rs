@@ -53,6 +53,8 @@ impl History {
     /// The time until the session has `goal` tokens, at its recent pace.
     pub(super) fn time_left(&self, goal: u64) -> Option<Duration> {
         let recent = &self.samples[self.samples.len().saturating_sub(RECENT)..];
+        // A rollback sets the tokens back.
+        let recent = recent.chunk_by(|before, after| before.tokens <= after.tokens).next_back()?;
         // The first increase may be a snapshot that this peer has caught up with.
         let (first, last) = (recent.iter().find(|sample| sample.tokens > recent[0].tokens)?, recent.last()?);
         let per_second = last.tokens.checked_sub(first.tokens)? as f64 / (last.time - first.time);

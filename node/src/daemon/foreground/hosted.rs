@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::history::History;
 use super::shown::{Waits, state_label};
-use super::trend::Trend;
+use super::trend::{TREND, Trend};
 use crate::bandwidth::Caps;
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
@@ -18,7 +18,7 @@ use crate::engine::memory;
 use crate::error::CommandError;
 use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
 use crate::session::wait::{Matter, Wait};
-use crate::store::Pause;
+use crate::store::{Pause, SessionFolder};
 use crate::terminal::report::{Line, ending_word, short};
 use crate::terminal::tensorboard::EventFile;
 
@@ -31,6 +31,7 @@ pub(super) struct Hosted {
     /// The first 16 digits of its id.
     pub id: String,
     pub manifest: Manifest,
+    pub folder: SessionFolder,
     /// The flags of this run, which override the stored ones.
     pub typed: SettingsWithProxy,
     pub options: SessionOptions,
@@ -75,7 +76,7 @@ pub(super) struct Running {
 }
 
 impl Hosted {
-    pub(super) fn new(manifest: Manifest, options: SessionOptions, pause: Option<Pause>) -> Hosted {
+    pub(super) fn new(manifest: Manifest, options: SessionOptions, folder: &SessionFolder) -> Hosted {
         Hosted {
             id: short(manifest.id()),
             typed: SettingsWithProxy::default(),
@@ -84,7 +85,8 @@ impl Hosted {
             uses_script: false,
             least_memory: planner::memory(&manifest, 1, 1).held(),
             manifest,
-            pause,
+            folder: folder.clone(),
+            pause: folder.pause(),
             hold: None,
             running: None,
             is_ending: false,
@@ -94,7 +96,7 @@ impl Hosted {
             waits: Waits::default(),
             history: History::default(),
             validation: None,
-            trend: Trend::default(),
+            trend: TREND.read(folder),
             tensorboard: None,
             stays_online: false,
         }
@@ -257,13 +259,5 @@ impl Hosted {
                 self.held().filter(|_| self.is_offline()).map_or("reading its files".into(), |wait| wait.what)
             }
         }
-    }
-
-    /// The number of other members, if the session cannot continue without this peer.
-    pub(super) fn needed_by(&self) -> Option<usize> {
-        let core = self.status()?.status;
-        let others = core.members.saturating_sub(usize::from(core.member));
-        let over = self.stop_at().is_some_and(|stop_at| core.tokens >= stop_at);
-        (core.all_needed && core.voter && others > 0 && !over).then_some(others)
     }
 }

@@ -5,7 +5,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `hosted`, `steering` | each session's state, and how pauses and limits change it |
-//! | `asked`, `changing`, `revoking`, `handover` | requests from other commands |
+//! | `asked`, `changing`, `resetting`, `revoking`, `handover` | requests from other commands |
 //! | `opening`, `display`, `shown`, `forecast`, `trend` | the terminal |
 //! | `overview`, `history` | the status as JSON |
 
@@ -18,6 +18,7 @@ mod history;
 mod hosted;
 mod opening;
 mod overview;
+mod resetting;
 mod revoking;
 mod shown;
 mod steering;
@@ -50,7 +51,6 @@ use crate::terminal::signals::Signals;
 use display::Repeats;
 use hosted::Hosted;
 
-pub(crate) use asked::needs_yes;
 pub(crate) use display::count;
 pub(crate) use forecast::Forecast;
 pub(crate) use opening::Opening;
@@ -336,6 +336,7 @@ impl Foreground {
                 hosted.validated(&line);
             }
             (Report::Validated { .. }, Some(hosted)) => warning = hosted.validated(&line),
+            (Report::Changed { .. }, Some(hosted)) => _ = hosted.update_trend(None),
             (Report::Block { last: true, height, .. }, Some(hosted)) if hosted.stays_online => {
                 self.output.note(&stays_online(hosted.name(), *height));
             }
@@ -379,6 +380,9 @@ impl Foreground {
     async fn stop(&mut self) {
         (self.stopping, self.waits) = (true, false);
         for session in self.live() {
+            if let Some(warning) = self.standing(session).and_then(|standing| standing.warning_at_stop()) {
+                self.output.note(&format!("warning: {warning}"));
+            }
             self.end(session).await;
         }
         self.steer().await;

@@ -7,8 +7,11 @@ use serde_json::{Value, json};
 
 use super::Foreground;
 use super::hosted::Hosted;
+use super::trend::TREND;
+use crate::daemon::standing::Standing;
 use crate::session::left_out::LeftOut;
 use crate::session::wait::dependence;
+use crate::store::states;
 use crate::terminal::hints::with_dir;
 use crate::terminal::report::{Line, Report};
 
@@ -52,10 +55,27 @@ impl Hosted {
         self.validation = Some(line.clone());
         let (loss, tokens) = (self.validation_loss()?, self.status()?.status.tokens);
         self.tensorboard.iter_mut().for_each(|file| file.validation(tokens, loss));
-        // The last evaluation has other samples, and a table without an end stops by itself.
-        let is_comparable =
-            matches!(line.report, Report::Validated { .. }) && !self.manifest.features().early_stopping;
-        is_comparable.then(|| self.trend.add(loss))?
+        // The last evaluation has other samples.
+        matches!(line.report, Report::Validated { .. }).then(|| self.update_trend(Some(loss)))?
+    }
+
+    /// Follows rollbacks, adds a measurement, and stores the result. Returns a new warning.
+    pub(super) fn update_trend(&mut self, loss: Option<f64>) -> Option<String> {
+        let rollbacks = self
+            .running
+            .as_ref()?
+            .control
+            .roster()
+            .changes()
+            .iter()
+            .filter_map(|(_, change)| change.rollback())
+            .count();
+        self.trend.follow(rollbacks);
+        let warning = loss.and_then(|loss| self.trend.add(loss, self.manifest.features().early_stopping));
+        if let Err(error) = TREND.write(&self.folder, &self.trend) {
+            tracing::debug!(%error, "cannot store the trend of the validation loss");
+        }
+        warning
     }
 
     /// Past and present members, those with the most tokens first.
@@ -119,8 +139,8 @@ impl Foreground {
             return json!({ "session": hosted.id, "name": hosted.name(), "state": hosted.state(), "wait": wait, "ended": !hosted.is_live() });
         };
         let (core, (own_tokens, own_share)) = (&status.status, hosted.share_of(self.node.key()));
-        let left_out = hosted.left_out();
-        json!({
+        let (left_out, standing) = (hosted.left_out(), self.standing(status.session));
+        let mut object = json!({
             "session": hosted.id,
             "name": status.name,
             "state": hosted.state(),
@@ -155,7 +175,14 @@ impl Foreground {
             "seconds_left": hosted.time_left().map(|left| left.as_secs()),
             "validation_loss": hosted.validation_loss(),
             "socket": self.node.folder().socket().to_string_lossy(),
-        })
+        });
+        object["voters_warning"] = standing.as_ref().and_then(Standing::voters_warning).into();
+        object["missing_voters"] = json!(standing.map(|standing| standing.missing).unwrap_or_default());
+        object["pending_changes"] =
+            json!(hosted.running.as_ref().map(|running| running.control.roster().pending.clone()));
+        object["best_height"] = states::best(&hosted.folder).map(|best| best.height).into();
+        object["kept_heights"] = states::older(&hosted.folder).into();
+        object
     }
 
     pub(super) fn overview(&self) -> Value {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Foreground;
 use super::hosted::Hosted;
 use crate::daemon::local_socket::Verb;
+use crate::daemon::standing::Standing;
 use crate::terminal::report::short;
 
 /// How long the answer waits for a block.
@@ -33,12 +34,14 @@ impl Foreground {
         let admissions = control.admissions().ok_or("the session is not closed")?;
         let (known, ways_back) = (admissions.knows(key), admissions.ways_back(key));
         admissions.revoke(key, is_own).map_err(|error| error.to_string())?;
+        let (before, me) = (self.standing(session), self.node.key());
         Ok(async move {
             let in_a_block = async {
                 control.revoke(key).await;
                 while !admissions.is_revoked(key) && status.changed().await.is_ok() {}
             };
             let _ = tokio::time::timeout(WAIT, in_a_block).await;
+            let after = Standing::running(&control.roster(), me);
             json!({
                 "session": short(session),
                 "command": Verb::Revoke,
@@ -46,6 +49,7 @@ impl Foreground {
                 "known": known,
                 "in_effect": admissions.is_revoked(key),
                 "open_invitations": ways_back,
+                "warning": before.zip(after).and_then(|(before, after)| before.warning_at_revoke(key, &after)),
             })
         })
     }

@@ -66,7 +66,7 @@ impl Foreground {
         options: SessionOptions,
     ) -> Result<(Hash, &mut Hosted), CommandError> {
         let manifest = folder.manifest()?;
-        let mut hosted = Hosted::new(manifest.manifest().clone(), options, folder.pause());
+        let mut hosted = Hosted::new(manifest.manifest().clone(), options, folder);
         hosted.began = self.download_began.take();
         hosted.stays_online = folder.stays_online();
         hosted.tensorboard =
@@ -134,6 +134,7 @@ impl Foreground {
         if self.readings.has_changed().unwrap_or(false) {
             self.guard.observe(Instant::now(), *self.readings.borrow_and_update());
         }
+        self.node.limit_disk(self.guard.disk());
         limit_cores(self.guard.cores().filter(|_| !self.stopping));
         for hosted in self.sessions.values_mut().filter(|hosted| hosted.is_live()) {
             let written = hosted.take_writes();

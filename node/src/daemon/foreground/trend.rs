@@ -1,18 +1,27 @@
-//! Notices when a session's validation loss rises or stalls.
+//! Notices when a session's validation loss jumps, rises or stalls.
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::notes::Note;
+use crate::store::validation::{SPIKE_REMEDY, is_spike};
+
+pub(super) const TREND: Note<Trend> = Note::named("validation-trend.json");
 
 /// The loss rises if so many measurements in a row are this much above the best one.
 const RISE: (usize, f64) = (3, 1.03);
 /// It stalls if so many measurements, and half of all, have not brought it below this share of what it was.
 const STALL: (usize, f64) = (20, 0.998);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Trouble {
+    Jumps,
     Rises,
     Stalls,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Trend {
+    rollbacks: usize,
     measurements: usize,
     /// The last loss that was an improvement, and its number.
     best: Option<(f64, usize)>,
@@ -22,8 +31,19 @@ pub(super) struct Trend {
 }
 
 impl Trend {
-    /// Adds a measurement. Returns the warning if it is new. It then stands until the loss improves.
-    pub(super) fn add(&mut self, loss: f64) -> Option<String> {
+    /// Starts afresh after each rollback.
+    pub(super) fn follow(&mut self, rollbacks: usize) {
+        if rollbacks > self.rollbacks {
+            *self = Trend { rollbacks, ..Trend::default() };
+        }
+    }
+
+    /// Adds a measurement. Returns the warning if it is new. It then stands until the loss improves. A session that `stops_early` by
+    /// itself is only warned of a jump.
+    pub(super) fn add(&mut self, loss: f64, stops_early: bool) -> Option<String> {
+        // JSON has only finite numbers.
+        let loss = loss.min(f32::MAX.into());
+        let has_jumped = is_spike(self.latest, loss);
         (self.measurements, self.latest) = (self.measurements + 1, loss);
         let Some((best, at)) = self.best.filter(|(best, _)| loss >= STALL.1 * best) else {
             (self.best, self.high_in_a_row, self.trouble) = (Some((loss, self.measurements)), 0, None);
@@ -31,6 +51,12 @@ impl Trend {
         };
         self.high_in_a_row = if loss > RISE.1 * best { self.high_in_a_row + 1 } else { 0 };
         let trouble = match self.trouble {
+            _ if has_jumped && is_spike(best, loss) => Trouble::Jumps,
+            Some(Trouble::Jumps) => {
+                self.trouble.take_if(|_| self.high_in_a_row == 0);
+                return None;
+            }
+            _ if stops_early => return None,
             _ if self.high_in_a_row >= RISE.0 => Trouble::Rises,
             None if self.measurements - at >= STALL.0.max(at) => Trouble::Stalls,
             _ => return None,
@@ -41,6 +67,11 @@ impl Trend {
     pub(super) fn warning(&self) -> Option<String> {
         let ((best, at), latest) = (self.best?, self.latest);
         let what = match self.trouble? {
+            Trouble::Jumps => {
+                return Some(format!(
+                    "the validation loss has jumped from {best:.3} to {latest:.3}. {SPIKE_REMEDY}"
+                ));
+            }
             Trouble::Rises => format!(
                 "has risen from {best:.3} to {latest:.3}, so the model may be overfitting or diverging"
             ),
@@ -49,7 +80,8 @@ impl Trend {
             }
         };
         Some(format!(
-            "the validation loss {what}. The session's owner can lower --learning-rate or move --end with `driftless change`"
+            "the validation loss {what}. The session's owner can lower --learning-rate or move --end with `driftless change`, \
+             and has the best model with `driftless export --best`"
         ))
     }
 }
@@ -61,12 +93,23 @@ mod tests {
     /// The positions of the losses that cause a warning.
     fn warned(losses: impl IntoIterator<Item = f64>) -> Vec<usize> {
         let mut trend = Trend::default();
-        losses.into_iter().enumerate().filter_map(|(at, loss)| trend.add(loss).map(|_| at)).collect()
+        losses.into_iter().enumerate().filter_map(|(at, loss)| trend.add(loss, false).map(|_| at)).collect()
     }
 
     #[test]
     fn a_rise_is_reported_once_until_the_loss_improves() {
         assert_eq!(warned([3.0, 2.0, 2.5, 2.5, 2.0, 2.1, 2.1, 2.1, 2.4, 1.9, 2.0, 2.0, 2.0]), [7, 12]);
+    }
+
+    #[test]
+    fn the_first_jump_is_reported_and_stands_until_a_rollback() {
+        assert_eq!(warned([3.0, 2.43, 29.5, 20.0, 40.0, 9.0, 2.45, f64::NAN]), [2, 7]);
+        let mut trend = Trend::default();
+        let warning = trend.add(2.43, true).or(trend.add(f64::INFINITY, true)).unwrap();
+        let mut stored: Trend = serde_json::from_str(&serde_json::to_string(&trend).unwrap()).unwrap();
+        assert!(stored.warning().unwrap().starts_with(&warning[..48]));
+        stored.follow(1);
+        assert_eq!((stored.warning(), stored.add(5.0, false)), (None, None));
     }
 
     #[test]

@@ -113,6 +113,10 @@ impl Guard {
             .map(|share| share * cores() as f64)
     }
 
+    pub(crate) fn disk(&self) -> Option<u64> {
+        bytes_of(&self.limits.disk)
+    }
+
     pub(crate) fn may_keep_awake(&self) -> bool {
         self.limits.keep_awake != Some(false) && self.readings.is_on_battery != Some(true)
     }

@@ -111,6 +111,9 @@ pub struct Question {
     /// With `change`: the changes, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) changes: Vec<Change>,
+    /// With `change`: whether a person can be asked. A doubtful change is then answered with `doubts`, and is not made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) interactive: bool,
 }
 
 /// What `inspect`, `fetch` and `open` need of the command that hands a session over.
@@ -141,6 +144,7 @@ impl Question {
             limits: None,
             handover: None,
             changes: Vec::new(),
+            interactive: false,
         }
     }
 
@@ -180,6 +184,10 @@ impl Question {
 
     pub(crate) fn changing(self, changes: Vec<Change>) -> Question {
         Question { changes, ..self }
+    }
+
+    pub(crate) fn interactively(self, interactive: bool) -> Question {
+        Question { interactive, ..self }
     }
 
     /// Sets the key to revoke.
@@ -246,7 +254,7 @@ pub enum AskError {
 
 /// Sends a request to a folder's node and returns the reply's objects, without the end marker.
 pub async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, Value>>, AskError> {
-    let is_slow = matches!(question.command, Verb::Inspect | Verb::Fetch | Verb::Open);
+    let is_slow = matches!(question.command, Verb::Inspect | Verb::Fetch | Verb::Open | Verb::Reset);
     let talk = tokio::time::timeout(if is_slow { Duration::MAX } else { ANSWER }, converse(folder, question));
     let talk = talk.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let folder = folder.path().to_owned();

@@ -162,7 +162,7 @@ impl Admissions {
         let mut inner = self.lock();
         inner.admitted.retain(|peer, Presented { ticket, issuer, .. }| {
             check_ticket(control, ticket, *peer).is_ok()
-                && may_invite(&self.charter, control, issuer)
+                && (may_invite(&self.charter, control, issuer) || self.outlasts_issuer(control, peer, issuer))
                 && !is_revoked(control, *issuer, *ticket)
         });
         inner.control = control.clone();
@@ -249,6 +249,13 @@ impl Admissions {
                 }
             }
         }
+    }
+
+    /// Whether a peer's invitation still holds, although the former owner who issued it is banned.
+    fn outlasts_issuer(&self, control: &ControlPage, peer: &PeerKey, issuer: &PeerKey) -> bool {
+        self.charter.features.recovery
+            && control.is_established(peer)
+            && self.charter.owners(control).any(|owner| owner == *issuer)
     }
 
     fn is_administrator(&self, peer: &PeerKey) -> bool {

@@ -6,6 +6,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::threads::{Task, Threads};
+use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
 use driftless_protocol::session::extended::ExtendedOutput;
 use driftless_protocol::session::message::Message;
@@ -19,8 +20,22 @@ use crate::session::node::genesis_state;
 use crate::store::{StoreError, StoreReader};
 
 impl Driver {
+    pub(super) async fn act_on_outputs(&mut self) -> Result<(), DriverError> {
+        while let Some(output) = self.session.poll_output() {
+            self.act(output).await?;
+        }
+        while let Some(output) = self.session.poll_extended() {
+            match output {
+                ExtendedOutput::Send(to, message) => self.send_bytes(&to, &message.to_bytes()),
+                ExtendedOutput::Clipped(member) => self.count_clipped(member),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Acts on one output; the barrier of `Persist` holds because outputs are acted on in order.
-    pub(super) async fn act(&mut self, output: Output) -> Result<(), DriverError> {
+    async fn act(&mut self, output: Output) -> Result<(), DriverError> {
         match output {
             Output::Persist { record, sync } => {
                 self.look_for_invited_in(&record).await?;
@@ -46,10 +61,18 @@ impl Driver {
             }
             Output::Retain { from } => self.parts.store.retain(from).await,
             Output::Reload => self.reload(),
-            Output::Work(work) => self.order(work).await?,
+            Output::Work(work) => {
+                if let Work::Validate { .. } = work {
+                    self.validation_begins();
+                }
+                self.order(work).await?;
+            }
             Output::Cancel(roots) => roots.iter().for_each(|root| self.cancel(root)),
             Output::Forget(roots) => self.parts.store.forget(roots).await,
-            Output::Event(event) => self.report(event).await,
+            Output::Event(event) => {
+                self.observe_loss(&event);
+                self.report(event).await;
+            }
             Output::Finished(ending) => self.ended = Some(ending),
         }
         Ok(())
@@ -102,12 +125,6 @@ impl Driver {
             return;
         }
         self.send_bytes(to, &bytes);
-    }
-
-    pub(super) fn act_extended(&mut self, output: ExtendedOutput) {
-        if let ExtendedOutput::Send(to, message) = output {
-            self.send_bytes(&to, &message.to_bytes());
-        }
     }
 
     fn send_bytes(&self, to: &[PeerKey], bytes: &[u8]) {

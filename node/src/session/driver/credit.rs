@@ -28,6 +28,8 @@ pub(crate) struct Roster {
     pub connected: Vec<PeerKey>,
     /// The charter and the head's control page, once the driver runs.
     pub head: Option<(Arc<Charter>, Control)>,
+    /// This peer's changes that wait for a block.
+    pub pending: Vec<Change>,
 }
 
 impl Roster {
@@ -71,7 +73,9 @@ impl Exchange {
 impl Driver {
     pub(super) fn restore_credit(&mut self) {
         let (session, stored) = (self.session_id(), store::credit::read(&self.parts.folder));
-        self.session.credit().merge(session, stored.unwrap_or_default());
+        // A merge would drop the names that were signed for a parent session.
+        let replayed = std::mem::replace(self.session.credit(), stored.unwrap_or_default());
+        self.session.credit().merge(session, replayed);
         self.parts.name.mark_changed();
         self.sign_name();
         self.publish_roster();
@@ -148,6 +152,9 @@ impl Driver {
     pub(super) fn merge_credit(&mut self) {
         let (session, head) = (self.session_id(), self.session.state().control.height);
         if let Some(credit) = self.exchange.ahead.take_if(|credit| credit.height <= head) {
+            if let Some(parent) = self.parts.charter.manifest.origin.parent() {
+                self.session.credit().merge(parent.session, credit.clone());
+            }
             self.session.credit().merge(session, credit);
         }
     }
@@ -161,6 +168,7 @@ impl Driver {
             members,
             connected,
             head,
+            pending: self.changes.commands.concat(),
         });
     }
 }

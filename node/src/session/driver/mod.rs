@@ -5,14 +5,17 @@
 //! bounded channel.
 
 mod act;
+mod clipped;
 mod conclusion;
 mod credit;
 mod gossip;
 mod incoming;
 mod invited;
+mod kept_states;
 mod members;
 mod neighbours;
 mod overhead;
+mod owner;
 mod peers;
 mod plateau;
 mod privacy;
@@ -23,6 +26,7 @@ mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use driftless_protocol::agreed::block::{Admittance, Height};
@@ -44,6 +48,7 @@ use crate::control::{Control, GossipId, ReplyHandle};
 use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
 use crate::privacy::{DatasetSize, Site};
+use crate::store::notes::PENDING_CHANGES;
 use crate::store::thread::StoreThread;
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
@@ -54,6 +59,7 @@ use report::Reporter;
 pub(crate) use credit::Roster;
 pub(crate) use members::Members;
 pub(crate) use neighbours::Neighbours;
+pub(crate) use owner::OwnerRequest;
 pub(crate) use peers::{Seen, source};
 pub use report::{SessionEvent, SessionStatus};
 pub(crate) use shards::{SHARD_CACHE, Shards};
@@ -146,6 +152,8 @@ pub(crate) struct Parts {
     pub roster: watch::Sender<Roster>,
     /// The traffic of this session's earlier runs in this process.
     pub earlier_traffic: Traffic,
+    /// The most bytes in the data folder, or zero.
+    pub disk_limit: Arc<AtomicU64>,
 }
 
 /// The channels a driver listens to.
@@ -155,6 +163,7 @@ pub(crate) struct Channels {
     pub blobs: mpsc::Receiver<BlobEvent>,
     /// Commands from the user.
     pub commands: mpsc::Receiver<Input>,
+    pub owner: mpsc::Receiver<OwnerRequest>,
 }
 
 /// Interval for repeating a hello until it is answered. The first may have gone over a connection that had
@@ -179,6 +188,9 @@ pub(crate) struct Driver {
     dialling: Dialling,
     exchange: credit::Exchange,
     overhead: Overhead,
+    kept: kept_states::KeptStates,
+    changes: owner::StoredChanges,
+    clipped: clipped::NewlyClipped,
     /// The number of the gossip key that is on disk.
     stored_gossip_key: u32,
     /// The members that are known to add noise.
@@ -206,6 +218,12 @@ impl Driver {
             session,
             exchange: credit::Exchange::new(),
             overhead: Overhead::new(&parts.control),
+            kept: kept_states::KeptStates::of(&parts.folder),
+            changes: owner::StoredChanges {
+                commands: PENDING_CHANGES.read(&parts.folder),
+                are_submitted: false,
+            },
+            clipped: Default::default(),
             parts,
             answers,
             addresses,
@@ -235,6 +253,7 @@ impl Driver {
             Err(error) => Err(error),
         };
         self.judge().await;
+        self.finish_writing().await;
         self.store_credit().await;
         let script = self.parts.script.clone();
         self.close().await;
@@ -248,7 +267,7 @@ impl Driver {
 
     async fn drive(&mut self, channels: &mut Channels) -> Result<Ending, DriverError> {
         loop {
-            self.validate().await;
+            self.store_changes().await;
             self.conclude().await;
             // Set the priorities first, since a transfer reads its priority when it starts.
             self.parts.plane.set_priorities(self.session.priorities());
@@ -258,12 +277,12 @@ impl Driver {
             self.update_privacy_records();
             self.merge_credit();
             self.overhead.charge(&self.parts.control, self.parts.plane.traffic());
-            while let Some(output) = self.session.poll_output() {
-                self.act(output).await?;
-            }
-            while let Some(output) = self.session.poll_extended() {
-                self.act_extended(output);
-            }
+            self.act_on_outputs().await?;
+            // A state is kept with its block, which is on disk now.
+            self.validate().await;
+            self.keep_older_state().await;
+            self.act_on_outputs().await?;
+            self.store_clipped();
             self.report_noise().await;
             self.report_wait().await;
             self.report_status();
@@ -282,6 +301,7 @@ impl Driver {
             Some(event) = channels.net.recv() => self.net_event(event),
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),
             Some(command) = channels.commands.recv() => self.feed(command),
+            Some(request) = channels.owner.recv(), if self.changes.are_submitted => self.owner_request(request),
             Ok(()) = self.trouble.changed() => self.store_trouble(),
             Some(credit) = self.exchange.inbox.recv() => self.exchange.ahead = Some(credit),
             news = Shards::next(self.parts.shards.as_mut()) => self.shard_news(news).await?,

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::session::Obstacle;
 use driftless_protocol::session::event::Input;
 use driftless_protocol::session::message::Message;
 use libp2p::Multiaddr;
@@ -146,8 +147,11 @@ impl Driver {
     /// Repeats the hello to connected peers that have not answered.
     pub(super) fn greet_the_silent(&mut self) {
         self.greet_again = tokio::time::Instant::now() + super::GREET_AGAIN;
+        // The others forget the invitation of a banned peer, and cannot tell it when the ban is lifted.
+        let may_be_banned = self.parts.members.is_closed()
+            && matches!(self.session.obstacle(self.now()), Some(Obstacle::Convicted | Obstacle::Voters(_)));
         for peer in self.parts.control.connected() {
-            if !self.addresses.greeted_by.contains(&peer) {
+            if may_be_banned || !self.addresses.greeted_by.contains(&peer) {
                 self.greet(peer);
             }
         }

@@ -154,7 +154,7 @@ impl Driver {
         let manifest = &self.parts.charter.manifest;
         if manifest.model.is_of_texts()
             && !manifest.data.is_private()
-            && let Err(error) = validation::keep_loss(&self.parts.folder, height, loss)
+            && let Err(error) = validation::LOSS.write(&self.parts.folder, &Some((height, loss)))
         {
             tracing::warn!("cannot save the validation loss: {error}");
         }
@@ -168,11 +168,17 @@ impl Driver {
         let before = before.filter(|(before, _)| is_same(before, &obstacle));
         let began = before.map_or(now, |(_, began)| began);
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
+        self.reporter.scene.resetter = self.parts.charter.resetter(&self.session.state().control);
         let mut wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
         if matches!(obstacle, Obstacle::Convicted) && self.was_revoked() {
             wait.what = "this peer was removed from the session by its owner, with `driftless revoke`".into();
         }
         self.reporter.obstacle = Some((obstacle, began));
+        if wait.matter == Matter::Stopped
+            && let Some(what) = self.session.status().halted
+        {
+            return Some(Wait { what, advice: Vec::new(), ..wait });
+        }
         if wait.matter == Matter::Paused && self.parts.script.is_some() && !self.session.has_trainer() {
             let advice = vec![
                 "training starts when a script calls `driftless.create` or `driftless.join` in Python".into(),

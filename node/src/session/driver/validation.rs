@@ -3,18 +3,18 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
 use driftless_protocol::session::message::{Message, Validation};
 
 use super::Driver;
+use super::kept_states::has_untried_rate;
 use super::plateau::Plateau;
 use crate::engine::parameters;
 use crate::engine::quality::Quality;
 use crate::engine::validator::{Measured, SAMPLE, VALIDATIONS, Validator};
-use crate::store::SessionFolder;
 use crate::store::validation::{self, Metrics, Reports};
+use crate::store::{SessionFolder, states};
 
 /// The most tokens between two validations.
 const LONGEST_INTERVAL: u64 = 1 << 17;
@@ -32,10 +32,9 @@ pub(crate) struct Validating {
 }
 
 impl Validating {
-    pub(crate) fn new(validator: Validator, folder: &SessionFolder, charter: &Charter) -> Validating {
-        // A damaged best state is replaced by the next one.
-        let best = validation::best(folder, charter).ok().flatten().map(|(_, reports)| reports);
-        let (latest, plateau) = (validation::latest(folder), Plateau::after(best.unwrap_or_default()));
+    pub(crate) fn new(validator: Validator, folder: &SessionFolder) -> Validating {
+        let (latest, plateau) =
+            (validation::LATEST.read(folder), Plateau::after(states::best_reports(folder)));
         Validating {
             validator: Arc::new(Mutex::new(validator)),
             tokens: None,
@@ -56,7 +55,7 @@ impl Driver {
         let before = validating.tokens.replace(tokens).unwrap_or(tokens);
         let is_last = tokens > before && (control.has_converged() || self.parts.charter.is_complete(control));
         let is_replayed = self.session.chain_end() > control.height;
-        if (tokens / interval > before / interval || is_last) && !is_replayed {
+        if (tokens / interval > before / interval && !has_untried_rate(control) || is_last) && !is_replayed {
             self.judge().await;
             if let Err(error) = self.measure().await {
                 tracing::warn!("cannot validate the model: {error}");
@@ -166,10 +165,10 @@ impl Driver {
         validating.latest.retain(|site, _| *site == me || control.member(site).is_some());
         let pooled = Metrics::mean(reports.values())
             .map(|mean| Event::Validated { sites: reports.len(), metrics: mean.message() });
-        let (folder, latest) = (self.parts.folder.clone(), validating.latest.clone());
+        let (latest, writer) = (validating.latest.clone(), self.state_writer());
         let storing = tokio::task::spawn_blocking(move || {
-            is_best.then(|| validation::keep_best(&folder, &state, &reports)).transpose()?;
-            validation::keep_latest(&folder, &latest)
+            is_best.then(|| writer.keep_best(&state, reports)).transpose()?;
+            validation::LATEST.write(&writer.folder, &latest)
         });
         if let Ok(Err(error)) = storing.await {
             tracing::warn!("cannot store the validation metrics or the best state: {error}");

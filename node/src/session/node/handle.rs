@@ -1,8 +1,8 @@
 //! What the caller holds of a running session.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::session::event::{Command, Ending, Input};
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::{NodeError, SessionEvent, SessionStatus};
 use crate::engine::script::ScriptPort;
 use crate::session::admissions::Admissions;
-use crate::session::driver::{DriverError, Roster};
+use crate::session::driver::{DriverError, OwnerRequest, Roster};
 
 /// A running session.
 pub struct SessionHandle {
@@ -31,6 +31,7 @@ pub struct SessionHandle {
 #[derive(Clone)]
 pub struct SessionControl {
     pub(super) commands: mpsc::Sender<Input>,
+    pub(super) owner: mpsc::Sender<OwnerRequest>,
     pub(super) admissions: Option<Arc<Admissions>>,
     pub(super) script: Option<Arc<ScriptPort>>,
     pub(super) roster: watch::Receiver<Roster>,
@@ -52,16 +53,14 @@ impl SessionControl {
         self.roster.borrow()
     }
 
-    /// Asks for a change, which only the owner can do. Resolves to the height of the block that has it, or to `None` if the
-    /// session has ended.
-    pub(crate) async fn change(&self, change: Change) -> Option<Height> {
+    pub(crate) async fn request(&self, request: OwnerRequest) -> Result<(), &'static str> {
+        self.owner.send(request).await.map_err(|_| "the session has stopped")
+    }
+
+    /// Waits until the roster meets a condition, the time is over or the session ends. Returns whether it does.
+    pub(crate) async fn reaches(&self, within: Duration, condition: impl FnMut(&Roster) -> bool) -> bool {
         let mut roster = self.roster.clone();
-        let before = roster.borrow().changes().len();
-        self.commands.send(Input::Change(change)).await.ok()?;
-        let find =
-            |roster: &Roster| roster.changes().iter().skip(before).find(|(_, made)| *made == change).copied();
-        let roster = roster.wait_for(|roster| find(roster).is_some()).await.ok()?;
-        find(&roster).map(|(height, _)| height)
+        matches!(tokio::time::timeout(within, roster.wait_for(condition)).await, Ok(Ok(_)))
     }
 
     /// Sends a command to the session. Returns false if it has ended.
@@ -69,7 +68,7 @@ impl SessionControl {
         self.commands.send(Input::Command(command)).await.is_ok()
     }
 
-    /// Resets the committee to these voters, which only the creator can do. Returns false if the session has
+    /// Resets the committee to these voters, which only the owner can do. Returns false if the session has
     /// ended.
     pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
         self.commands.send(Input::Reseat(seats)).await.is_ok()

@@ -18,7 +18,7 @@ mod trainers;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
@@ -106,6 +106,7 @@ struct Lasting {
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
     /// Whether sessions run on after their last block.
     keeps_serving: AtomicBool,
+    disk_limit: Arc<AtomicU64>,
 }
 
 impl Node {
@@ -120,8 +121,9 @@ impl Node {
             tracing::warn!("{problem}");
         }
         let folder = Folder::create(&options.dir)?;
-        let (meter, name, invited, keeps_serving) = Default::default();
-        let lasting = Arc::new(Lasting { _lock: folder.lock()?, meter, name, invited, keeps_serving });
+        let (meter, name, invited, keeps_serving, disk_limit) = Default::default();
+        let lasting =
+            Arc::new(Lasting { _lock: folder.lock()?, meter, name, invited, keeps_serving, disk_limit });
         Node::connect(folder, lasting, options, proxy).await
     }
 
@@ -192,6 +194,11 @@ impl Node {
     /// Makes the sessions that are opened from now on run on after their last block, until they are stopped.
     pub(crate) fn keep_serving(&self) {
         self.inner.lasting.keeps_serving.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets the size of the data folder that earlier states must stay within.
+    pub(crate) fn limit_disk(&self, bytes: Option<u64>) {
+        self.inner.lasting.disk_limit.store(bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Sets the name that the other members see, in all sessions.
@@ -284,6 +291,7 @@ impl Node {
             name: inner.lasting.name.subscribe(),
             roster: roster_sender,
             earlier_traffic,
+            disk_limit: inner.lasting.disk_limit.clone(),
             folder: inner.folder.session(id),
             hello: self.data_addresses(&plane),
             admittance: options.ticket.as_ref().map(|ticket| ticket.admit(id, self.key())),
@@ -309,7 +317,7 @@ impl Node {
             validating,
         };
         let (event_sender, events) = mpsc::channel(EVENTS);
-        let (commands, command_receiver) = mpsc::channel(16);
+        let ((commands, command_receiver), (owner, owner_receiver)) = (mpsc::channel(16), mpsc::channel(16));
         let first = parts.first_status(session.status());
         let (status_sender, status) = watch::channel(first);
         let net = inner.router.attach(id).await;
@@ -318,7 +326,7 @@ impl Node {
         inner.control.join_session(id).await;
         let span = tracing::error_span!("session", name = parts.charter.manifest.name);
         let driver = Driver::new(session, parts, answers, event_sender, status_sender, origin);
-        let channels = Channels { inputs, net, blobs, commands: command_receiver };
+        let channels = Channels { inputs, net, blobs, commands: command_receiver, owner: owner_receiver };
         let seed_addresses = self.keep(&options.peers);
         let folder = inner.folder.session(id);
         for (peer, addresses) in met::read(&folder) {
@@ -355,7 +363,7 @@ impl Node {
             events,
             status,
             starts_paused,
-            control: SessionControl { commands, admissions, script, roster },
+            control: SessionControl { commands, owner, admissions, script, roster },
             task,
         })
     }

@@ -114,7 +114,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
             let validator =
                 Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
             let validator = validator.deciding_by(manifest.extensions().class_shares);
-            Some(Validating::new(validator, &prepared.folder, &prepared.charter))
+            Some(Validating::new(validator, &prepared.folder))
         }
         _ => None,
     };

@@ -5,8 +5,8 @@ use std::fmt;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::Height;
-use crate::basics::identity::PeerKey;
+use super::{Block, Height, Item};
+use crate::basics::identity::{Hash, PeerKey, Signed};
 
 /// A change to a running session. It holds from the block after the one that has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -29,11 +29,61 @@ pub enum Change {
     Unban(PeerKey),
     /// This member becomes the owner.
     Owner(PeerKey),
+    /// The model returns to an earlier state.
+    Rollback(Rollback),
+}
+
+/// An earlier certified state, and the blob that has its parameters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rollback {
+    /// The height of that state.
+    pub height: Height,
+    /// Its digest.
+    pub digest: Hash,
+    /// Its counted tokens.
+    pub tokens: u64,
+    /// The blob's hash.
+    pub root: Hash,
+    /// The blob's length in bytes.
+    pub length: u64,
+    /// The height at which the owner asked for it. Any later rollback makes it void, so that it is not carried out twice.
+    pub asked_at: Height,
 }
 
 impl Change {
     /// The value of [`Change::LearningRate`] that stands for the manifest's rates.
     pub const WHOLE_RATE: u32 = 1_000_000;
+
+    /// The rollback, if it is one.
+    pub fn rollback(self) -> Option<Rollback> {
+        if let Change::Rollback(rollback) = self { Some(rollback) } else { None }
+    }
+}
+
+impl Block {
+    /// The owner's first change, if the block has one.
+    #[doc(hidden)]
+    pub fn change(&self) -> Option<Change> {
+        self.changes().next()
+    }
+
+    /// The changes that it makes. Those that come with a reset only show who the owner is.
+    #[doc(hidden)]
+    pub fn changes(&self) -> impl Iterator<Item = Change> {
+        change_requests(&self.items).filter(|_| self.reset().is_none()).map(|request| request.content.change)
+    }
+
+    /// The rollback that it makes.
+    #[doc(hidden)]
+    pub fn rollback(&self) -> Option<Rollback> {
+        self.changes().find_map(Change::rollback)
+    }
+}
+
+/// The signed changes among these items.
+pub(crate) fn change_requests(items: &[Item]) -> impl Iterator<Item = &Signed<ChangeRequest>> {
+    items.iter().filter_map(|item| if let Item::Change(request) = item { Some(request) } else { None })
 }
 
 /// A change as the owner signs it.
@@ -60,6 +110,7 @@ impl fmt::Display for Change {
             Change::Ban(key) => write!(f, "{} is revoked", key.short()),
             Change::Unban(key) => write!(f, "the ban of {} is lifted", key.short()),
             Change::Owner(key) => write!(f, "{} is the session's owner", key.short()),
+            Change::Rollback(rollback) => write!(f, "the model is rolled back to height {}", rollback.height),
         }
     }
 }

@@ -10,8 +10,9 @@ mod finding;
 mod roster;
 
 pub use certificate::{Certificate, CertifiedBlock, Proposal, Step, Vote};
+pub(crate) use change::change_requests;
 #[doc(hidden)]
-pub use change::{Change, ChangeRequest};
+pub use change::{Change, ChangeRequest, Rollback};
 pub use finding::{Defect, Finding};
 #[doc(hidden)]
 pub use roster::{Roster, RoundKey};
@@ -305,15 +306,6 @@ impl Block {
         }
     }
 
-    /// The owner's change, if the block has one.
-    #[doc(hidden)]
-    pub fn change(&self) -> Option<Change> {
-        self.items.iter().find_map(|item| match item {
-            Item::Change(request) => Some(request.content.change),
-            _ => None,
-        })
-    }
-
     /// The updates that arrived.
     pub fn arrivals(&self) -> impl Iterator<Item = &Arrival> {
         self.items.iter().filter_map(|item| match item {
@@ -344,7 +336,7 @@ impl Block {
         let gathered = gathered.map(|counted| &counted.payload);
         let updates =
             self.counted().chain(arrived).chain(gathered).filter_map(|payload| Some(payload.blob()?.0));
-        updates.chain(self.result().iter().copied())
+        updates.chain(self.result().iter().copied()).chain(self.rollback().map(|rollback| rollback.root))
     }
 
     /// The pieces of its encoded mean; none if peers apply the contributions themselves.

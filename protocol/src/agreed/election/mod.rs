@@ -5,14 +5,16 @@
 //! then grows to 16 by one seat per block. Seats are not rotated, so newcomers cannot displace voters. A
 //! seat becomes free when its holder leaves, is banned or is silent; it is then refilled in the same
 //! block or removed. With 4 seats or fewer it is not removed and still counts towards the quorum, since
-//! a silent holder may come back.
+//! a silent holder may come back. One more absence would then stop the session, so with the feature `recovery` the owner
+//! votes alone until there are three candidates again.
 
 use std::cmp::Reverse;
 
-use super::block::{CertifiedBlock, Height, Reset};
+use super::block::{Block, CertifiedBlock, Change, Height, Item, Reset, change_requests};
 use super::charter::Charter;
 use super::committee::{Committee, MAX_SEATS};
 use super::membership::{Attendance, ControlPage, Member};
+use super::transition::change_scope;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::mutant::Mutant;
 
@@ -25,6 +27,8 @@ pub(crate) const CANDIDATE_SLOTS: u32 = 64;
 pub(crate) const QUICK_SLOTS: u32 = 2;
 /// The number of its last 64 selected slots in which a candidate must have been counted: 90%.
 const CANDIDATE_RECENT: u32 = 58;
+/// The seats fall back to the owner once a voter has missed this many blocks. One that only lags is back sooner.
+const FALLBACK_MISSES: u16 = 16;
 
 /// Records the voters that the proposer on seat `author` heard from.
 pub(crate) fn call_roll(control: &mut ControlPage, author: usize, present: &[u8]) {
@@ -63,9 +67,31 @@ pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
     control.attendance.iter().enumerate().filter(move |(_, held)| is_silent(held)).map(|(seat, _)| seat)
 }
 
-/// Ends a block of an elected session: free seats are refilled or removed, then the committee grows.
-/// Returns whether the seats changed.
-pub(crate) fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
+/// Ends a block of an elected session. Returns whether the seats changed.
+pub(crate) fn elect(charter: &Charter, control: &mut ControlPage, items: &[Item]) -> bool {
+    let (has_recovery, has_quick_seats) = (charter.features.recovery, charter.features.quick_seats);
+    // Only a round that has just ended shows which candidates are online.
+    let ends_round = matches!(items, [Item::Close(closing), ..] | [Item::Unmask(_), Item::Close(closing), ..] if closing.slot.stream == 0);
+    if has_recovery && !ends_round && control.seats.len() == 1 && !control.attendance[0].vacant {
+        return false;
+    }
+    let have_turned = turn_seats(control, has_quick_seats);
+    charter.owner(control).is_some_and(|owner| has_recovery && fall_back(control, owner)) || have_turned
+}
+
+/// Makes the owner the sole voter if it is present, and a seat that no candidate could take is not. Returns whether it did.
+fn fall_back(control: &mut ControlPage, owner: PeerKey) -> bool {
+    let is_present = control.seat_of(&owner).is_some_and(|seat| control.attendance[seat].missed == 0);
+    let is_short = control.attendance.iter().any(|attendance| attendance.vacant)
+        || silent_seats(control).any(|seat| control.attendance[seat].missed >= FALLBACK_MISSES);
+    if is_present && is_short {
+        (control.seats, control.attendance) = (vec![owner], vec![Attendance::default()]);
+    }
+    is_present && is_short
+}
+
+/// Free seats are refilled or removed, then the committee grows. Returns whether the seats changed.
+fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
     let before = control.seats.clone();
     let is_filled =
         |seat: usize| !control.attendance[seat].vacant && silent_seats(control).all(|other| other != seat);
@@ -156,15 +182,30 @@ fn remove(control: &mut ControlPage, seat: usize) {
     }
 }
 
-/// Whether `reset` validly replaces the committee of `generation`.
+/// The key that may sign the reset in this block, as far as the block shows by itself.
+fn resetter_in(charter: &Charter, block: &Block) -> Option<PeerKey> {
+    let Committee::Elected { founder } = charter.manifest.committee else { return None };
+    let Some(first) = charter.features.owner.filter(|_| charter.features.recovery) else {
+        return Some(founder);
+    };
+    change_requests(&block.items).try_fold(first, |owner, request| match request.content.change {
+        Change::Owner(next)
+            if request.by == owner && request.holds(Domain::Change, change_scope(charter)) =>
+        {
+            Some(next)
+        }
+        _ => None,
+    })
+}
+
+/// Whether `reset` is signed by the `resetter`, and validly replaces the committee of `generation`.
 pub(crate) fn check_reset(
     charter: &Charter,
+    resetter: Option<PeerKey>,
     generation: u32,
     reset: &Signed<Reset>,
 ) -> Result<(), &'static str> {
-    let Committee::Elected { founder } = charter.manifest.committee else {
-        return Err("only an elected committee can be reset");
-    };
+    let resetter = resetter.ok_or("only an elected committee can be reset")?;
     let mut keys = reset.content.seats.clone();
     keys.sort_unstable();
     keys.dedup();
@@ -175,8 +216,8 @@ pub(crate) fn check_reset(
         return Err("the reset's generation is not higher than the current one");
     }
     let scope = Scope { session: charter.session, generation: reset.content.generation };
-    if reset.by != founder || !reset.holds(Domain::Reset, scope) {
-        return Err("the reset is not signed by the session's creator");
+    if reset.by != resetter || !reset.holds(Domain::Reset, scope) {
+        return Err("the reset is not signed by the session's creator or owner");
     }
     Ok(())
 }
@@ -210,7 +251,11 @@ impl Sitting {
     pub fn certifies(&self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let block = &certified.block;
         let seats = match block.reset() {
-            Some(reset) if check_reset(charter, self.generation, reset).is_ok() => &reset.content.seats,
+            Some(reset)
+                if check_reset(charter, resetter_in(charter, block), self.generation, reset).is_ok() =>
+            {
+                &reset.content.seats
+            }
             None if block.generation == self.generation => &self.seats,
             _ => return false,
         };

@@ -62,6 +62,8 @@ pub struct Extensions {
     pub max_site_weight: Option<u32>,
     /// The samples of one epoch, if each site's script has a dataset of another length.
     pub epoch_samples: Option<u64>,
+    /// See [`Features::recovery`](super::Features::recovery).
+    pub recovery: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -122,6 +124,7 @@ impl Extensible for Extensions {
             min_members,
             max_site_weight,
             epoch_samples,
+            recovery,
             #[cfg(test)]
             example,
         } = self;
@@ -144,6 +147,7 @@ impl Extensible for Extensions {
             Field { name: "min_members", since: Version(0, 3, 0), value: min_members },
             Field { name: "max_site_weight", since: Version(0, 3, 0), value: max_site_weight },
             Field { name: "epoch_samples", since: Version(0, 3, 0), value: epoch_samples },
+            Field { name: "recovery", since: Version(0, 3, 0), value: recovery },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -300,6 +304,12 @@ impl Manifest {
     #[doc(hidden)]
     pub fn set_extensions(&mut self, extensions: Extensions) {
         self.origin = std::mem::take(&mut self.origin).with_extensions(extensions);
+    }
+
+    /// Names the owner of a new session, with the means to recover it, or leaves it without both.
+    #[doc(hidden)]
+    pub fn set_owner(&mut self, owner: Option<PeerKey>) {
+        self.set_extensions(Extensions { owner, recovery: owner.is_some(), ..self.extensions() });
     }
 
     /// Replaces the source of the genesis state. Unlike an assignment to `origin`, this keeps the manifest's extensions.

@@ -66,6 +66,9 @@ pub struct Features {
     pub tuned_for: Option<u16>,
     /// How sites with their own data are weighted, unless it is by their tokens.
     pub site_weight: Option<Weight>,
+    /// The owner can roll back, combine changes and reset the voters, and votes alone while too few others can. States list their
+    /// ancestors, and updates are bounded by those of recent rounds.
+    pub recovery: bool,
 }
 
 impl Manifest {
@@ -107,6 +110,7 @@ impl Manifest {
             data => data.houses().map(|sites| sites.weight),
         };
         Features {
+            recovery: self.extensions().recovery && owner.is_some(),
             site_weight,
             full_work,
             full_weights: full_work && !screened,

@@ -1,8 +1,8 @@
 //! The state of a session with an owner: the list of its changes, of which the latest of each kind holds.
 
-use super::{ControlPage, LeaseRules, MAX_MEMBERS};
-use crate::agreed::block::{Change, Height};
-use crate::basics::identity::PeerKey;
+use super::{ControlPage, Draw, LeaseRules, MAX_MEMBERS};
+use crate::agreed::block::{Change, ChangeRequest, Height, Rollback};
+use crate::basics::identity::{PeerKey, Signed};
 
 impl ControlPage {
     /// The owner's changes with the heights of their blocks, oldest first.
@@ -28,7 +28,9 @@ impl ControlPage {
         self.changed(|change| if let Change::Period(steps) = change { Some(steps) } else { None })
     }
 
-    pub(crate) fn rate_in_millionths(&self) -> u32 {
+    /// The value of the [`Change::LearningRate`] that holds.
+    #[doc(hidden)]
+    pub fn rate_in_millionths(&self) -> u32 {
         let rate = |change| if let Change::LearningRate(rate) = change { Some(rate) } else { None };
         self.changed(rate).next().unwrap_or(Change::WHOLE_RATE)
     }
@@ -56,13 +58,47 @@ impl ControlPage {
         self.change_extensions(|extensions| extensions.changes.push((height, change)));
     }
 
+    /// The latest rollback, if its block came after this height.
+    pub(crate) fn rollback_after(&self, height: Height) -> Option<Rollback> {
+        let later = self.changes().iter().rev().take_while(|(at, _)| *at > height);
+        later.copied().find_map(|(_, change)| change.rollback())
+    }
+
+    /// The changes that lead from the first owner to the present one.
+    pub(crate) fn handovers(&self) -> &[Signed<ChangeRequest>] {
+        self.extensions().map_or(&[], |extensions| &extensions.handovers)
+    }
+
+    /// Records a handover to `owner`. One to a former owner shortens the list again.
+    pub(crate) fn hand_over(&mut self, request: &Signed<ChangeRequest>, owner: PeerKey) {
+        self.change_extensions(|extensions| {
+            match extensions.handovers.iter().position(|one| one.by == owner) {
+                Some(at) => extensions.handovers.truncate(at),
+                None => extensions.handovers.push(request.clone()),
+            }
+        });
+    }
+
+    /// Skips all open slots, and opens new ones with new leases. A member may have signed its only update for a skipped slot.
+    pub(crate) fn skip_open_slots(&mut self, leases: LeaseRules) {
+        let next = self.closed[0] + leases.window;
+        self.closed.fill(next);
+        self.draws = (next..next + leases.window).map(|ordinal| Draw { ordinal, members: None }).collect();
+        self.change_extensions(|extensions| extensions.roster = None);
+        for member in &mut self.members {
+            self.pool.give_back(&std::mem::take(&mut member.leases));
+        }
+        self.renew_leases(leases);
+    }
+
     /// Fills all leases up to a new target.
     pub(crate) fn renew_leases(&mut self, leases: LeaseRules) {
         (0..self.members.len()).for_each(|index| self.renew_lease(index, leases, self.closed[0]));
     }
 
     /// Whether this key may rejoin although its invitation is revoked.
-    pub(crate) fn is_established(&self, key: &PeerKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_established(&self, key: &PeerKey) -> bool {
         self.extensions().is_some_and(|extensions| extensions.established.binary_search(key).is_ok())
     }
 

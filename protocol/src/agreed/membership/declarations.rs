@@ -108,6 +108,20 @@ impl ControlPage {
         });
     }
 
+    /// Whether a member has declared a privacy budget.
+    #[doc(hidden)]
+    pub fn has_privacy_budgets(&self) -> bool {
+        self.declarations().iter().any(|(_, declaration)| declaration.noise.is_some())
+    }
+
+    /// Sets the counted tokens to an earlier count.
+    pub(crate) fn rewind_schedule(&mut self, tokens: u64) {
+        self.counted_tokens = tokens;
+        if self.schedule_start().tokens > tokens {
+            self.change_declarations(|declared| declared.start.tokens = tokens);
+        }
+    }
+
     /// Stops training if at least half of the members that validate have declared convergence. Members with a privacy
     /// budget do not validate, since their verdict would carry no noise.
     pub(crate) fn note_convergence(&mut self) {

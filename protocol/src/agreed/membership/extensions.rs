@@ -11,8 +11,8 @@ use bincode::{Decode, Encode};
 
 use super::declarations::Declarations;
 use super::{ControlPage, Federation, More};
-use crate::agreed::block::{Change, Height, Roster};
-use crate::basics::identity::PeerKey;
+use crate::agreed::block::{Change, ChangeRequest, Height, Roster};
+use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::wire::Tail;
 use crate::basics::wire::extensions::{self, Extensible, Field, Version};
 
@@ -34,14 +34,26 @@ pub struct Extensions {
     pub(super) changes: Vec<(Height, Change)>,
     /// The past and present members that may rejoin although their invitation is revoked, ascending.
     pub(super) established: Vec<PeerKey>,
+    /// The changes that lead from the first owner to the present one.
+    pub(super) handovers: Vec<Signed<ChangeRequest>>,
+    /// Some earlier heights, ascending, each with the start of its block's hash.
+    pub(super) ancestors: Vec<(Height, [u8; 8])>,
 }
 
 impl Extensible for Federation {
     fn fields(&mut self) -> Vec<Field<'_>> {
         let Federation { coordination, used, more } = self;
         let More { gathered, may_vote, delegates, strict } = more.get_or_insert_default();
-        let Extensions { is_list: _, roster, groups, declarations, changes, established } =
-            strict.get_or_insert_default();
+        let Extensions {
+            is_list: _,
+            roster,
+            groups,
+            declarations,
+            changes,
+            established,
+            handovers,
+            ancestors,
+        } = strict.get_or_insert_default();
         let since = Version(0, 1, 0);
         vec![
             Field { name: "coordination", since, value: coordination },
@@ -54,6 +66,8 @@ impl Extensible for Federation {
             Field { name: "used", since, value: used },
             Field { name: "changes", since: Version(0, 2, 0), value: changes },
             Field { name: "established", since: Version(0, 2, 0), value: established },
+            Field { name: "handovers", since: Version(0, 3, 0), value: handovers },
+            Field { name: "ancestors", since: Version(0, 3, 0), value: ancestors },
         ]
     }
 }

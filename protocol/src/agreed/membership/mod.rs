@@ -5,6 +5,7 @@
 //! all the others forever. A member that leaves permanently loses its selection for the open slots:
 //! voters forget what it announced, so they could not remind it if it came back without its folder.
 
+mod ancestors;
 mod changes;
 mod declarations;
 mod extensions;

@@ -2,11 +2,14 @@
 //! step.
 
 mod averaging;
+mod sizes;
+
+pub(crate) use sizes::UpdateSizes;
 
 use std::sync::Arc;
 
 use super::{Aggregation, Federated, Part, Plan, blob_root};
-use crate::agreed::block::{Merged, Payload, Slot};
+use crate::agreed::block::{Merged, Payload, Rollback, Slot};
 use crate::agreed::charter::Charter;
 use crate::agreed::state::{Array, State};
 use crate::basics::identity::{Hash, PeerKey};
@@ -32,8 +35,7 @@ pub struct CandidateJob {
     /// A blob to return for a spot check.
     sample: Option<Hash>,
     threads: Threads,
-    /// What becomes [`Computed::empty`].
-    empty: Option<Vec<PeerKey>>,
+    sizes: Vec<UpdateSizes>,
 }
 
 /// Returns a blob's bytes by its root.
@@ -48,8 +50,8 @@ pub struct Computed {
     pub sample: Option<Vec<u8>>,
     /// The result's pieces with their roots, if the job encoded a mean.
     pub(crate) pieces: Vec<(Hash, Vec<u8>)>,
-    /// The members whose updates were all but empty, if the job read those of stream 0 and compared them.
-    pub(crate) empty: Option<Vec<PeerKey>>,
+    /// The sizes of the updates of each slot, if the job read them and took their mean.
+    pub(crate) sizes: Vec<UpdateSizes>,
 }
 
 /// Why a candidate state could not be computed.
@@ -125,7 +127,7 @@ impl CandidateJob {
             result: Vec::new(),
             sample: None,
             threads,
-            empty: None,
+            sizes: Vec::new(),
         }
     }
 
@@ -144,7 +146,12 @@ impl CandidateJob {
         let parts = parts.map(|part| &part.payload);
         let arrived = self.plan.federated.arrived.iter().map(|(.., payload)| payload);
         let merged = self.plan.federated.merged.iter().map(|merged| &merged.payload);
-        parts.chain(arrived).chain(merged).filter_map(blob_root).collect()
+        let earlier = self.rollback().map(|rollback| rollback.root);
+        parts.chain(arrived).chain(merged).filter_map(blob_root).chain(earlier).collect()
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.plan.control.rollback_after(self.state.control.height)
     }
 
     /// A hash of the job's inputs. Barring memory faults, jobs with the same name give the same state.
@@ -189,9 +196,15 @@ impl CandidateJob {
             );
         }
         self.merge(read)?;
+        if let Some(rollback @ Rollback { root, .. }) = self.rollback() {
+            let missing = |reason| CandidateError::Missing { member: PeerKey::default(), root, reason };
+            let restored = rollback.restore(&self.charter, &mut self.state, &read(&root).map_err(missing)?);
+            restored
+                .ok_or_else(|| missing("it is not the certified state that the rollback names".into()))?;
+        }
         self.state.control = self.plan.control;
         self.state.forget_estimates();
-        Ok(Computed { state: self.state, sample, pieces, empty: self.empty })
+        Ok(Computed { state: self.state, sample, pieces, sizes: self.sizes })
     }
 
     /// Detects a flipped bit in memory before it is used. A sole voter would otherwise certify the

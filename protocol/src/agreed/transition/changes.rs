@@ -4,6 +4,7 @@ use super::invitations::check_revocation;
 use super::statements::{LEAVE_AGE, MAX_CONVICTED, ban, is_recent};
 use crate::agreed::block::{Change, ChangeRequest, Height};
 use crate::agreed::charter::Charter;
+use crate::agreed::limits;
 use crate::agreed::manifest::{Held, Manifest, Pacing};
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
@@ -13,9 +14,38 @@ const MAX_CHANGES: usize = MAX_CONVICTED + 1024;
 /// The period and the learning rate may grow to this multiple of the manifest's.
 const MOST_TIMES: u32 = 64;
 
+/// A reset's block must have room for all handovers.
+const MAX_HANDOVERS: usize = 32;
+
 /// A change belongs to no generation, so that a reset does not void it.
 pub(crate) fn change_scope(charter: &Charter) -> Scope {
     Scope { session: charter.session, generation: 0 }
+}
+
+/// Says so if this change is in effect already.
+pub(crate) fn redundancy(charter: &Charter, control: &ControlPage, change: Change) -> Option<&'static str> {
+    let is_banned = |key| control.convicted.binary_search(&key).is_ok();
+    let (is_redundant, reason) = match change {
+        Change::End(tokens) => {
+            (charter.stop_at(control) == Some(tokens), "that is the session's end already")
+        }
+        Change::LearningRate(rate) => {
+            (rate == control.rate_in_millionths(), "that is the learning rate already")
+        }
+        Change::Period(steps) => (
+            steps == charter.period(control) && charter.timed_rounds(control).is_none(),
+            "that is the period already",
+        ),
+        Change::Pause => (control.is_paused(), "the session is paused already"),
+        Change::Resume => (!control.is_paused(), "the session is not paused"),
+        Change::Ban(key) => (is_banned(key), "the key is already banned"),
+        Change::Unban(key) => (!is_banned(key), "the key is not banned"),
+        Change::Owner(key) => (charter.owner(control) == Some(key), "that key is the owner already"),
+        Change::Rollback(rollback) => {
+            (control.rollback_after(rollback.asked_at).is_some(), "the session has just been rolled back")
+        }
+    };
+    is_redundant.then_some(reason)
 }
 
 /// Whether `by` may make this change now.
@@ -30,35 +60,24 @@ pub fn check_change(
     let need = |holds: bool, reason| if holds { Ok(()) } else { Err(reason) };
     need(by == owner, "only the session's owner can change it")?;
     need(control.changes().len() < MAX_CHANGES, "the limit on changes has been reached")?;
-    let is_banned = |key| control.convicted.binary_search(&key).is_ok();
+    redundancy(charter, control, change).map_or(Ok(()), Err)?;
     match change {
-        Change::End(tokens) => {
-            need(charter.stop_at(control) != Some(tokens), "that is the session's end already")
-        }
         Change::LearningRate(rate) => {
             need(takes_inner_steps(&charter.manifest), "this method has no inner learning rate")?;
             let is_possible = (1..=MOST_TIMES * Change::WHOLE_RATE).contains(&rate);
-            need(is_possible, "the learning rate must be above zero, and at most 64 times the original one")?;
-            need(rate != control.rate_in_millionths(), "that is the learning rate already")
+            need(is_possible, "the learning rate must be above zero, and at most 64 times the original one")
         }
-        Change::Period(steps) => {
-            check_period(&charter.manifest, steps)?;
+        Change::Period(steps) => check_period(&charter.manifest, steps),
+        Change::Ban(key) => check_revocation(charter, control, by, key).map(drop),
+        Change::Owner(key) => {
+            need(control.handovers().len() < MAX_HANDOVERS, "the limit on handovers has been reached")?;
             need(
-                steps != charter.period(control) || charter.timed_rounds(control).is_some(),
-                "that is the period already",
+                control.has_part(&key) && !control.convicted.contains(&key),
+                "the new owner must be a member",
             )
         }
-        Change::Pause => need(!control.is_paused(), "the session is paused already"),
-        Change::Resume => need(control.is_paused(), "the session is not paused"),
-        Change::Ban(key) => {
-            need(!is_banned(key), "the key is already banned")?;
-            check_revocation(charter, control, by, key).map(drop)
-        }
-        Change::Unban(key) => need(is_banned(key), "the key is not banned"),
-        Change::Owner(key) => {
-            need(key != owner, "that key is the owner already")?;
-            need(control.has_part(&key) && !is_banned(key), "the new owner must be a member")
-        }
+        Change::Rollback(rollback) => rollback.check(charter, control),
+        Change::End(_) | Change::Pause | Change::Resume | Change::Unban(_) => Ok(()),
     }
 }
 
@@ -95,8 +114,23 @@ fn check_period(manifest: &Manifest, steps: u32) -> Result<(), &'static str> {
     }
 }
 
+/// Whether these `requests` may enter the block after `control` together.
+pub(crate) fn check_requests(
+    charter: &Charter,
+    control: &ControlPage,
+    requests: &[Signed<ChangeRequest>],
+) -> Result<(), &'static str> {
+    let most = if charter.features.recovery { limits::CHANGES } else { 1 };
+    let first =
+        requests.first().filter(|_| requests.len() <= most).ok_or("there are no changes, or too many")?;
+    // A forged request must not cost a copy of the page.
+    check_request(charter, control, control.height + 1, first)?;
+    let mut next = ControlPage { height: control.height + 1, ..control.clone() };
+    requests.iter().try_for_each(|request| change(charter, &mut next, request))
+}
+
 /// Whether `request` may enter the block of height `at` on `control`.
-pub(crate) fn check_request(
+fn check_request(
     charter: &Charter,
     control: &ControlPage,
     at: Height,
@@ -126,7 +160,16 @@ pub(super) fn change(
             let leases = charter.leases(control);
             control.renew_leases(leases);
         }
-        Change::Ban(key) => ban(control, key),
+        Change::Ban(key) => {
+            if charter.features.recovery && charter.owners(control).any(|owner| owner == key) {
+                // Its invitations become void, and any member may have joined with one of them.
+                let members: Vec<PeerKey> = control.members.iter().map(|member| member.key).collect();
+                members.into_iter().for_each(|member| control.establish(member));
+            }
+            ban(control, key);
+        }
+        Change::Owner(key) if charter.features.recovery => control.hand_over(request, key),
+        Change::Rollback(rollback) => rollback.rewind(charter, control),
         Change::Unban(key) => control.convicted.retain(|other| *other != key),
         Change::End(_) | Change::LearningRate(_) | Change::Pause | Change::Resume | Change::Owner(_) => {}
     }

@@ -32,7 +32,10 @@ pub fn check_invited(
     joiner: PeerKey,
 ) -> Result<(Grant, PeerKey), &'static str> {
     let creator = charter.token_issuer().ok_or("this session does not use invitations")?;
-    let issuers = charter.issuers(control).chain(control.delegates().iter().copied());
+    // An established member can still use the invitation of a former owner who has been banned.
+    let is_returning = charter.features.recovery && control.is_established(&joiner);
+    let owners = || charter.issuers(control).chain(charter.owners(control).filter(|_| is_returning));
+    let issuers = owners().chain(control.delegates().iter().copied());
     let of_group = || group_grant(charter, admittance, joiner).map(|(grant, _)| (grant, creator));
     let granted = admittance.grant_by(charter.session, issuers, joiner).or_else(of_group);
     // Other sessions may have members whose release does not know these tickets.
@@ -48,7 +51,7 @@ pub fn check_invited(
     }
     let is_delegate = control.delegates().binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
-        _ if grant.role == Role::Invite && !charter.issuers(control).any(|key| key == issuer) => {
+        _ if grant.role == Role::Invite && !owners().any(|key| key == issuer) => {
             Err("only the session's creator can allow others to invite")
         }
         _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {

@@ -16,15 +16,17 @@ mod invitations;
 mod leasing;
 #[allow(unreachable_pub)]
 pub(crate) mod masked;
+mod rollback;
 mod statements;
 
 pub use super::plan::{Aggregation, Federated, Part, Plan};
 #[doc(hidden)]
 pub use candidate::Computed;
+pub(crate) use candidate::UpdateSizes;
 pub use candidate::{CandidateError, CandidateJob};
 #[doc(hidden)]
 pub use changes::check_change;
-pub(crate) use changes::{change_scope, check_request};
+pub(crate) use changes::{change_scope, check_requests, redundancy};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
 pub(crate) use declarations::check_declaration;
@@ -34,7 +36,7 @@ pub use invitations::{check_guest, check_invited, check_revocation, check_ticket
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 
-use super::block::{Block, Item, Seating, Slot};
+use super::block::{Block, Item, Seating, Slot, change_requests};
 use super::charter::Charter;
 use super::committee::Committee;
 use super::election;
@@ -226,9 +228,14 @@ fn plan(
         // Until then, every member that joins takes part in the next slot.
         control.settle_selections(parent, usize::from(charter.manifest.max_contributors));
     }
+    if charter.features.recovery {
+        control.add_ancestor(parent);
+    }
     control.height += 1;
     let (mut aggregations, mut federated) = (Vec::new(), Federated::default());
-    check_order(items)?;
+    check_order(charter, items)?;
+    check_recovery(before, items)?;
+    let is_reset = matches!(items, [Item::Reset(_), ..]);
     check_closings(charter, items)?;
     masked::check_turn(charter, before, items)?;
     let ground = Ground { charter, control: before, parent, base, scope };
@@ -254,6 +261,7 @@ fn plan(
             Item::Declare(signed) => {
                 declarations::declare(charter, scope, &mut control, signed).map_err(statement)?;
             }
+            Item::Change(_) if is_reset => {}
             Item::Change(request) => changes::change(charter, &mut control, request).map_err(statement)?,
             Item::Roll(roll) => {
                 book_roll(charter, scope, before, parent, &mut control, roll).map_err(statement)?;
@@ -276,15 +284,29 @@ fn plan(
         }
     }
     let elected = matches!(charter.manifest.committee, Committee::Elected { .. });
-    let is_reset = control.generation != before.generation;
-    if is_reset || (elected && election::turn_seats(&mut control, charter.features.quick_seats)) {
+    if is_reset || (elected && election::elect(charter, &mut control, items)) {
         control.seats_changed = control.height;
     }
     Ok(Plan { control: control.into(), aggregations: aggregations.into(), federated: federated.into() })
 }
 
-/// A reset, a roster and a gathered sum come with nothing but the seats. A stream closes once, and there is one roll.
-fn check_order(items: &[Item]) -> Result<(), Invalid> {
+/// A reset comes with the handovers that lead to its signer, and a rollback only with other changes.
+fn check_recovery(before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
+    let invalid = |reason| Err(Invalid::Statement { item: 0, reason });
+    let rest = match items {
+        [Item::Reset(_), rest @ ..] if change_requests(rest).eq(before.handovers()) => rest,
+        [Item::Reset(_), ..] => return invalid("the reset does not list the handovers"),
+        _ if change_requests(items).any(|request| request.content.change.rollback().is_some()) => items,
+        _ => return Ok(()),
+    };
+    match rest.iter().position(|item| !matches!(item, Item::Change(_) | Item::Seats(_))) {
+        Some(at) => Err(Invalid::ItemOrder(items.len() - rest.len() + at)),
+        None => Ok(()),
+    }
+}
+
+/// A roster and a gathered sum come with nothing but the seats. A stream closes once, and there is one roll.
+fn check_order(charter: &Charter, items: &[Item]) -> Result<(), Invalid> {
     for (index, pair) in items.windows(2).enumerate() {
         let (before, after) = (item_order(&pair[0]), item_order(&pair[1]));
         let once = matches!(
@@ -298,10 +320,9 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
                 | Item::Gather(_)
                 | Item::Unmask(_)
                 | Item::Result(_)
-                | Item::Change(_)
-        );
-        let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_))
-            && !matches!(pair[1], Item::Seats(_));
+        ) || matches!(pair[1], Item::Change(_)) && !charter.features.recovery;
+        let alone =
+            matches!(pair[0], Item::Roster(_) | Item::Gather(_)) && !matches!(pair[1], Item::Seats(_));
         if after < before || (once && after == before) || alone {
             return Err(Invalid::ItemOrder(index + 1));
         }

@@ -242,7 +242,7 @@ pub(super) fn reset(
     control: &mut ControlPage,
     statement: &Signed<Reset>,
 ) -> Result<(), &'static str> {
-    election::check_reset(charter, control.generation, statement)?;
+    election::check_reset(charter, charter.resetter(control), control.generation, statement)?;
     let Reset { generation, height, parent: of, seats } = &statement.content;
     // `control.height` is already that of the block.
     if (*height, *of) != (control.height - 1, parent) {

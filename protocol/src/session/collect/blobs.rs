@@ -105,7 +105,8 @@ impl Blobs {
             let (root, length) = payload.blob().filter(|(root, _)| !self.held.contains(root))?;
             Some((root, length, author.into_iter().collect()))
         });
-        missing.collect()
+        let earlier = block.rollback().filter(|rollback| !self.holds(&rollback.root));
+        missing.chain(earlier.map(|it| (it.root, it.length, cx.shuffled_voters(&it.root)))).collect()
     }
 
     /// The pieces of a block's result that are missing, with their sources.
@@ -163,14 +164,18 @@ impl Blobs {
     }
 }
 
-/// The pieces of a valid block's result, or its contributions if it has none, with their lengths.
+/// The pieces of a valid block's result, or else its contributions or its rollback's parameters, with their lengths.
 pub(in crate::session) fn needed_blobs(cx: &Context, block: &Block) -> Vec<(Hash, u64)> {
     match block.closings().next().filter(|_| !block.result().is_empty()) {
         Some(closing) => {
             let (length, _) = cx.charter.result_bytes(closing.slot.stream);
             block.result().iter().map(|root| (*root, length)).collect()
         }
-        None => block.counted().filter_map(Payload::blob).collect(),
+        None => block
+            .counted()
+            .filter_map(Payload::blob)
+            .chain(block.rollback().map(|it| (it.root, it.length)))
+            .collect(),
     }
 }
 

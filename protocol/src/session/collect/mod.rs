@@ -8,6 +8,7 @@ mod empty_updates;
 mod findings;
 pub mod grace;
 mod listed;
+pub(super) mod long_updates;
 pub(super) mod masked;
 mod mirrors;
 pub(super) mod priorities;
@@ -38,7 +39,8 @@ pub(super) struct Collect {
     pub coordinating: Coordinating,
     pub masked: MaskedRound,
     pub spot_checks: SpotChecks,
-    pub empty_updates: empty_updates::EmptyUpdates,
+    empty_updates: empty_updates::EmptyUpdates,
+    long_updates: long_updates::LongUpdates,
     findings: Findings,
     /// The contributions counted by the last block that closed a slot.
     counted: Vec<(Slot, Hash)>,
@@ -53,6 +55,7 @@ impl Collect {
             masked: MaskedRound::default(),
             spot_checks: SpotChecks::new(cx.head_at),
             empty_updates: Default::default(),
+            long_updates: Default::default(),
             findings: Findings::default(),
             counted: Vec::new(),
         }

@@ -15,7 +15,7 @@ pub use super::machines::worker;
 use super::context::Context;
 use super::event::Waiting;
 use super::readiness::Readiness;
-use crate::agreed::block::{Block, Slot};
+use crate::agreed::block::{Block, Height, Slot};
 use crate::agreed::membership::Member;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
@@ -94,8 +94,11 @@ impl Contribute {
         }
     }
 
-    /// The state jumped: uncounted local work is dropped.
-    pub fn jumped(&mut self, cx: &Context) {
+    /// The state jumped `from` a height, by a snapshot or a rollback: uncounted local work is dropped.
+    pub fn jumped(&mut self, cx: &Context, from: Height) {
+        if cx.state.control.rollback_after(from).is_some() {
+            self.training.rolled_back();
+        }
         self.training.align(&cx.state);
         self.outgoing.jumped(&cx.state.control.closed);
     }

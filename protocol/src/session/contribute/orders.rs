@@ -371,7 +371,8 @@ impl Contribute {
         match wire::decode_large::<CheckpointBytes>("checkpoint", &checkpoint.bytes, MAX_CHECKPOINT) {
             Ok(CheckpointBytes(mut saved, engine, base)) => {
                 base.iter().for_each(|digest| saved.take_base(*digest, &cx.state));
-                self.training.restore(saved, &cx.state, counted_since);
+                let is_void = counted_since || cx.state.control.rollback_after(checkpoint.height).is_some();
+                self.training.restore(saved, &cx.state, is_void);
                 self.orders.restore = Some(engine);
             }
             Err(error) => cx.warn(format!("ignoring the checkpoint: {error}")),

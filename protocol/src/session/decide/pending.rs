@@ -8,6 +8,7 @@ use crate::agreed::membership::Declaration;
 use crate::agreed::{limits, transition};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+use crate::session::collect::blobs::Blobs;
 use crate::session::collect::slots::Slots;
 use crate::session::context::{Context, MAX_PENDING};
 use crate::session::message::Message;
@@ -82,7 +83,7 @@ impl Pending {
     /// Revokes a member or an invitation at the user's command.
     pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
         if cx.charter.owner(&cx.state.control) == Some(cx.me) {
-            return self.changes.request(cx, Change::Ban(key));
+            return self.changes.request(cx, vec![Change::Ban(key)]);
         }
         let scope = Scope { session: cx.charter.session, generation: 0 };
         let statement = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
@@ -134,21 +135,20 @@ impl Pending {
         self.evidence.push(evidence);
     }
 
-    pub fn has_statements(&self) -> bool {
+    pub fn has_statements(&self, blobs: &Blobs) -> bool {
         let of_members =
-            self.stands.is_empty() && self.declarations.is_empty() && self.changes.next.is_none();
+            self.stands.is_empty() && self.declarations.is_empty() && self.changes.ready(blobs).is_empty();
         !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && of_members)
     }
 
-    /// As many as one block may have.
+    /// As many as one block may have, without the owner's changes.
     pub fn statements(&self) -> Vec<Item> {
         let joins = self.joins.values().take(limits::JOINS).cloned().map(Item::Join);
         let leaves = self.leaves.values().take(limits::JOINS).cloned().map(Item::Leave);
         let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
         let stands = self.stands.values().take(limits::JOINS).cloned().map(Item::Stand);
         let declarations = self.declarations.values().take(limits::JOINS).cloned().map(Item::Declare);
-        let change = self.changes.next.clone().map(Item::Change);
-        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).chain(change).collect()
+        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).collect()
     }
 
     /// Drops statements that the new head has fulfilled or made stale.

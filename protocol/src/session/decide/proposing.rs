@@ -3,7 +3,7 @@
 
 use super::Decide;
 use super::candidates::Purpose;
-use crate::agreed::block::{Attempt, Block, Closing, Counted, Height, Item};
+use crate::agreed::block::{Attempt, Block, Closing, Counted, Height, Item, change_requests};
 use crate::agreed::state::State;
 use crate::agreed::{limits, transition};
 use crate::basics::time::Time;
@@ -23,7 +23,7 @@ impl Decide {
         let reset = cx.adopted_reset().cloned();
         let nothing = closings.is_empty()
             && !collect.coordinating.has_arrivals(now, cx)
-            && !self.pending.has_statements()
+            && !self.pending.has_statements(&collect.blobs)
             && reset.is_none();
         let sums = cx.state.control.gathered().is_some() && closings.is_empty() && reset.is_none();
         if sums || nothing && now < cx.head_at + cx.charter.manifest.heartbeat {
@@ -32,17 +32,28 @@ impl Decide {
             return;
         }
         let stands_alone = matches!(closings[..], [Item::Roster(_) | Item::Gather(_)]);
+        let (control, changes) = (&cx.state.control, self.pending.changes.ready(&collect.blobs));
+        let rolls_back = self.pending.changes.rollback().is_some() && !changes.is_empty();
+        let together = if reset.is_some() { 0 } else { changes.len() };
         let mut items = match reset {
-            Some(reset) => vec![Item::Reset(reset)],
+            Some(reset) => [Item::Reset(reset)]
+                .into_iter()
+                .chain(control.handovers().iter().cloned().map(Item::Change))
+                .collect(),
+            None if rolls_back && control.gathered().is_none() => changes,
             None if stands_alone => closings,
             None => {
                 let closings = closings.into_iter().chain(collect.coordinating.arrivals(now, cx));
                 let mut statements = self.pending.statements();
+                statements.extend(changes.into_iter().filter(|_| !rolls_back));
                 statements.extend(self.elections.roll(cx));
                 within_limits(closings, statements)
             }
         };
         loop {
+            if change_requests(&items).count() < together {
+                items.retain(|item| !matches!(item, Item::Change(_)));
+            }
             match cx.compose(&mut items) {
                 Ok(plan) => {
                     return self.candidates.evaluate(

@@ -1,4 +1,4 @@
-//! Chooses the new voters when the session's creator resets the committee.
+//! Chooses the new voters when the session's owner resets the committee.
 
 use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::election;
@@ -16,7 +16,8 @@ pub(super) fn is_of_session(cx: &Context, peer: &PeerKey) -> bool {
 pub(super) fn seats_of_those_in_reach(now: Time, cx: &Context) -> Result<Vec<PeerKey>, String> {
     let control = &cx.state.control;
     let there = |key: &&PeerKey| **key == cx.me || cx.speaks(now, key);
-    let heard: Vec<PeerKey> = control.seats.iter().filter(there).copied().collect();
+    let heard: Vec<PeerKey> =
+        control.seats.iter().filter(|key| control.seat_of(key).is_some()).filter(there).copied().collect();
     if heard.len() >= cx.charter.quorum(control.seats.len()) {
         return Err(format!(
             "{} of {} voters are reachable, which is a quorum, so no reset is needed. If some of them are \

@@ -1,4 +1,4 @@
-//! Resets, with which the session's creator replaces a committee that has lost its quorum.
+//! Resets, with which the session's owner replaces a committee that has lost its quorum.
 //!
 //! A reset names the last block that the old committee decided. A peer that holds a later block answers
 //! with it, which voids the reset. The next block begins with the reset, so the chain shows why the
@@ -8,7 +8,6 @@
 use super::Decide;
 use super::reseating::{is_of_session, seats_of_chosen, seats_of_those_in_reach};
 use crate::agreed::block::{Reset, Vote};
-use crate::agreed::committee::Committee;
 use crate::agreed::election;
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
@@ -77,15 +76,16 @@ pub(in crate::session) fn plan_reset(
     chosen: Option<Vec<PeerKey>>,
 ) -> Result<Signed<Reset>, String> {
     let control = &cx.state.control;
-    let Committee::Elected { founder } = cx.charter.manifest.committee else {
+    let Some(resetter) = cx.charter.resetter(control) else {
         return Err("the voters of this session are fixed by its manifest and cannot be changed".into());
     };
-    if founder != cx.me {
+    if resetter != cx.me {
+        let role = if cx.charter.features.recovery { "owner" } else { "creator" };
         return Err(format!(
-            "only the session's creator ({}) can reset the voters. If the creator is gone for good, any \
+            "only the session's {role} ({}) can reset the voters. If the {role} is gone for good, any \
              peer with this session's folder can stop and create a new session that resumes from it: \
              `driftless new NAME --from {}`",
-            founder.short(),
+            resetter.short(),
             cx.charter.session.short()
         ));
     }
@@ -124,16 +124,17 @@ pub(in crate::session) fn judge_reset(
     if cx.reset.as_ref() == Some(reset) || readiness.halted {
         return Ok(false);
     }
-    if let Some(known) = cx.reset.as_ref().filter(|known| known.content.generation == generation)
+    if let Some(known) =
+        cx.reset.as_ref().filter(|known| (known.by, known.content.generation) == (reset.by, generation))
         && known.content != reset.content
-        && election::check_reset(&cx.charter, 0, reset).is_ok()
+        && election::check_reset(&cx.charter, cx.charter.resetter(&cx.state.control), 0, reset).is_ok()
     {
         return Err(format!(
             "the session's creator signed two conflicting resets of generation {generation}. This peer \
              cannot choose between them and has stopped; ask the creator which one is valid"
         ));
     }
-    if election::check_reset(&cx.charter, cx.state.control.generation, reset).is_err() {
+    if !vouches_for_reset(cx, reset) {
         return Ok(false);
     }
     if height > cx.height() {
@@ -158,5 +159,11 @@ pub(in crate::session) fn pass_reset_on(cx: &mut Context, to: Vec<PeerKey>) {
 
 /// Whether a gossiped reset may be forwarded.
 pub(in crate::session) fn vouches_for_reset(cx: &Context, reset: &Signed<Reset>) -> bool {
-    election::check_reset(&cx.charter, cx.state.control.generation, reset).is_ok()
+    election::check_reset(
+        &cx.charter,
+        cx.charter.resetter(&cx.state.control),
+        cx.state.control.generation,
+        reset,
+    )
+    .is_ok()
 }

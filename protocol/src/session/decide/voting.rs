@@ -107,7 +107,7 @@ impl Decide {
             // Nothing else is decided until the pending sum is unmasked.
             return sums;
         }
-        (self.pending.has_statements() && now >= cx.head_at + STATEMENTS_WAIT)
+        (self.pending.has_statements(&collect.blobs) && now >= cx.head_at + STATEMENTS_WAIT)
             || !cx.charter.is_masked() && collect.slots.wants_height(now, cx.ground())
             || collect.coordinating.has_arrivals(now, cx)
             || now >= cx.head_at + cx.charter.manifest.heartbeat
@@ -127,7 +127,7 @@ impl Decide {
             times.extend(self.reset_due(cx));
             times.extend(self.earliest_block(cx));
             times.push(cx.head_at + cx.charter.manifest.heartbeat);
-            if self.pending.has_statements() {
+            if self.pending.has_statements(&collect.blobs) {
                 times.push(cx.head_at + STATEMENTS_WAIT);
             }
         }

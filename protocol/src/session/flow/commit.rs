@@ -29,6 +29,9 @@ impl Session {
         {
             self.conclude(now, applied);
         }
+        if let Some(reason) = self.follow.take_conflict(&self.cx).filter(|_| self.restart.halted.is_none()) {
+            self.restart.halt(&mut self.cx, &mut self.contribute.training, reason);
+        }
     }
 
     pub(super) fn conclude(&mut self, now: Time, applied: Applied) {
@@ -55,7 +58,10 @@ impl Session {
         if !durable && self.follow.snapshots.is_due(now, &mut self.cx, &certified) {
             self.write_snapshot(now, &certified, self.cx.state.clone());
         }
-        self.contribute.applied(now, &self.cx, &block, &counted);
+        match block.rollback() {
+            Some(_) => self.contribute.jumped(&self.cx, block.height - 1),
+            None => self.contribute.applied(now, &self.cx, &block, &counted),
+        }
         self.collect.keep_counted(&block);
         self.decide.pending.forget_stale(&mut self.cx);
         self.cancel_transfers(&block);
@@ -142,7 +148,10 @@ impl Session {
 
     /// Handles an assembled snapshot by jumping to its state.
     pub(in crate::session) fn assembled(&mut self, now: Time, result: Result<Box<State>, String>) {
-        let Some(offer) = self.follow.catch_up.take_snapshot() else { return };
+        let Some(offer) = self.follow.catch_up.take_snapshot().filter(|_| self.restart.halted.is_none())
+        else {
+            return;
+        };
         match result {
             Ok(state)
                 if state.control.height == offer.block.block.height
@@ -170,9 +179,9 @@ impl Session {
     /// Adopts a certified state without its history; uncounted local work is dropped.
     fn jump(&mut self, now: Time, block: CertifiedBlock, state: State) {
         let (height, digest) = (block.block.height, block.block.digest);
-        let generation = self.cx.state.control.generation;
+        let (generation, from) = (self.cx.state.control.generation, self.cx.height());
         self.adopt(now, block.block.hash(), state);
-        self.contribute.jumped(&self.cx);
+        self.contribute.jumped(&self.cx, from);
         if self.cx.state.control.generation != generation {
             self.renew_signatures(now);
         }
@@ -202,6 +211,7 @@ impl Session {
         let Session { cx, contribute, collect, .. } = self;
         let mut roots = collect.roots_under_way(cx);
         roots.extend(self.follow.blobs_ahead(cx));
+        roots.extend(self.decide.pending.changes.rollback().map(|rollback| rollback.root));
         if cx.is_federated() {
             roots.extend(contribute.outgoing.blobs().map(|(_, root)| root));
         }

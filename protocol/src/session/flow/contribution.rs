@@ -6,6 +6,7 @@ use crate::agreed::transition::{self, CandidateError, Computed};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::Session;
+use crate::session::collect::long_updates::Occasion;
 use crate::session::contribute::orders::Product;
 use crate::session::contribute::outgoing::Ready;
 use crate::session::decide::candidates::Purpose;
@@ -185,6 +186,15 @@ impl Session {
         result: Result<Computed, CandidateError>,
     ) {
         let Some(purpose) = self.decide.candidates.finished(id) else { return };
+        let occasion = match purpose {
+            Purpose::Propose { .. } => Occasion::OwnProposal,
+            _ if self.restart.restoring.is_some() => Occasion::Replay,
+            _ => Occasion::OtherBlock,
+        };
+        let mut sizes = result.iter().flat_map(|computed| computed.sizes.iter());
+        if !sizes.all(|sizes| self.collect.review_sizes(&mut self.cx, sizes.clone(), occasion)) {
+            return;
+        }
         let pieces = result.as_ref().map(Computed::roots).unwrap_or_default();
         let result = result.map(|computed| self.take_by_products(&purpose, &pieces, computed));
         match (&purpose, &result) {
@@ -227,9 +237,6 @@ impl Session {
         if let Some((check, update)) = decide.candidates.check.take().zip(computed.sample) {
             let work = collect.spot_checks.begin(cx, &check, update);
             contribute.orders.check = Some((check, work));
-        }
-        if let Some(members) = computed.empty {
-            collect.empty_updates.observe(cx, members);
         }
         computed.state
     }

@@ -11,6 +11,13 @@ impl Session {
             ExtendedInput::Message(from, ExtendedMessage::Skip(slot)) => {
                 self.collect.slots.skipped(self.cx.ground(), from, slot)
             }
+            ExtendedInput::Message(from, ExtendedMessage::Changes(requests)) => {
+                // Another sender could have left some of them out.
+                if requests.iter().all(|request| request.by == from) {
+                    self.decide.pending.changes.received(&self.cx, requests);
+                }
+            }
+            ExtendedInput::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
         }
         self.make_progress(now);
     }

@@ -10,6 +10,7 @@ use crate::session::decide::resets::{judge_reset, plan_reset};
 use crate::session::event::Recovered;
 use crate::session::machines::consensus::WalRecord;
 use crate::session::message::{Message, Statements};
+use crate::session::readiness::Readiness;
 
 impl Session {
     /// Begins to replay what follows the snapshot at which this peer stands.
@@ -144,11 +145,28 @@ impl Session {
     /// Resets the committee at the user's command. The seats go to the `chosen` members, or else to
     /// reachable ones.
     pub(in crate::session) fn reset_committee(&mut self, now: Time, chosen: Option<Vec<PeerKey>>) {
-        let Session { cx, follow, restart, .. } = self;
-        match plan_reset(now, cx, restart.readiness(), &follow.catch_up, chosen) {
-            Err(reason) => cx.warn(format!("the reset was not made: {reason}")),
+        match self.signed_reset(now, chosen) {
+            Err(reason) => self.cx.warn(format!("the reset was not made: {reason}")),
             Ok(reset) => self.take_reset(now, reset),
         }
+    }
+
+    /// Why the voters cannot be reset now, to the `chosen` members or else to reachable ones.
+    #[doc(hidden)]
+    pub fn reset_refusal(&self, now: Time, chosen: Option<Vec<PeerKey>>) -> Option<String> {
+        self.signed_reset(now, chosen).err()
+    }
+
+    fn signed_reset(&self, now: Time, chosen: Option<Vec<PeerKey>>) -> Result<Signed<Reset>, String> {
+        // Listening ends only with a quorum. It goes on with the new voters, before this peer signs anything else.
+        let listening = self.restart.recall.listening.as_ref().is_some_and(|it| !it.has_stalled(now));
+        plan_reset(
+            now,
+            &self.cx,
+            Readiness { listening, ..self.restart.readiness() },
+            &self.follow.catch_up,
+            chosen,
+        )
     }
 
     pub(in crate::session) fn reset_received(&mut self, now: Time, from: PeerKey, reset: Signed<Reset>) {

@@ -69,16 +69,15 @@ impl Follow {
     }
 
     /// The next block whose certificate is at hand.
-    fn next_certified(&mut self, cx: &mut Context, source: Source<'_>) -> Option<CertifiedBlock> {
+    fn next_certified(&mut self, cx: &Context, source: Source<'_>) -> Option<CertifiedBlock> {
         if let Source::Disk(next) = source {
             return next.cloned();
         }
         let next = self.catch_up.next_block(cx.height())?.clone();
-        if next.block.parent != cx.head {
-            cx.warn(format!(
-                "received a second certified block for height {}: keeping the first",
-                cx.height()
-            ));
+        // A block does not show by itself that the owner who reset the voters was still the owner.
+        let is_usurped = next.block.reset().is_some_and(|reset| !cx.may_reset(reset.by));
+        if next.block.parent != cx.head || is_usurped {
+            self.conflict = (!is_usurped).then(|| cx.height());
             self.catch_up.drop_block(next.block.height);
             return None;
         }

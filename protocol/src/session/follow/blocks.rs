@@ -40,9 +40,12 @@ impl Follow {
         }
     }
 
-    pub fn blocks_received(&mut self, cx: &Context, from: PeerKey, reply: BlockReply) {
+    pub fn blocks_received(&mut self, now: Time, cx: &mut Context, from: PeerKey, reply: BlockReply) {
         if reply.blocks.is_empty() && reply.head > cx.height() {
             self.catch_up.lacks_blocks(from, cx.height());
+        }
+        if self.catch_up.set_probed(from, false) {
+            return self.probe_answered(now, cx, from, &reply);
         }
         let mut useful = false;
         let mut sitting = Sitting::of(&cx.state.control);
@@ -71,7 +74,10 @@ impl Follow {
             if target > height + 1 {
                 cx.event(Event::CatchingUp { height, target });
             }
+            let is_probe = matches!(ask, Ask::Snapshot { .. }) && height > 0;
+            self.catch_up.set_probed(ask.of(), is_probe);
             let message = match ask {
+                _ if is_probe => Message::GetBlocks { from: height + 1 },
                 Ask::Blocks { from, .. } => Message::GetBlocks { from },
                 Ask::Snapshot { .. } => Message::GetSnapshot { since: self.sitting(cx).since },
             };

@@ -96,7 +96,7 @@ impl Ciphers {
 fn removals(message: &Message) -> u32 {
     let Message::Block(certified) = message else { return 0 };
     let convicted = certified.block.items.iter().filter(|item| matches!(item, Item::Convict(_))).count();
-    convicted as u32 + u32::from(matches!(certified.block.change(), Some(Change::Ban(_))))
+    (convicted + certified.block.changes().filter(|change| matches!(change, Change::Ban(_))).count()) as u32
 }
 
 /// The number of bans of keys and invitations. It never falls.

@@ -5,6 +5,7 @@ mod ahead;
 pub(super) mod applying;
 mod blocks;
 mod ciphers;
+mod forks;
 mod offers;
 pub(super) mod report;
 pub(super) mod snapshots;
@@ -15,6 +16,7 @@ pub use super::machines::{cadence, catch_up, writes};
 
 use super::context::Context;
 use super::message::credit::Credit;
+use crate::agreed::block::Height;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
 use applying::Applying;
@@ -29,6 +31,8 @@ pub(super) struct Follow {
     pub catch_up: CatchUp,
     /// The certified block to apply next.
     applying: Option<Applying>,
+    /// A height at which another block than this peer's is certified.
+    conflict: Option<Height>,
     pub window: ahead::Window,
     pub snapshots: Snapshots,
     pub spreading: Spreading,
@@ -45,6 +49,7 @@ impl Follow {
         Follow {
             catch_up: CatchUp::default(),
             applying: None,
+            conflict: None,
             window: ahead::Window::default(),
             snapshots: Snapshots::default(),
             spreading: Spreading::default(),

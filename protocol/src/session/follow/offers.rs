@@ -2,6 +2,7 @@
 
 use super::Follow;
 use super::catch_up::{AssembleJob, OfferError, check_offer};
+use super::forks::{conflict_in_ancestors, conflict_in_elections};
 use crate::agreed::election::Sitting;
 use crate::agreed::limits;
 use crate::agreed::membership::ControlPage;
@@ -38,6 +39,8 @@ impl Follow {
         }
         let mut sitting = self.sitting(cx);
         match check_offer(&cx.charter, &mut sitting, cx.height(), &offer) {
+            _ if let Some(height) = conflict_in_elections(cx, &offer) => self.conflict = Some(height),
+            Ok(()) if let Some(height) = conflict_in_ancestors(cx, &offer) => self.conflict = Some(height),
             Err(OfferError::NotCertified)
                 if offer.seatings.last().is_some_and(|last| last.block.height == sitting.since) =>
             {

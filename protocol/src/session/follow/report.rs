@@ -36,10 +36,11 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
             cx.event(Event::Revoked { key: statement.content.key, height: block.height });
         }
     }
-    match block.change() {
-        Some(Change::Ban(key)) => cx.event(Event::Revoked { key, height: block.height }),
-        Some(change) => cx.event(Event::Changed { height: block.height, change }),
-        None => {}
+    for change in block.changes() {
+        cx.event(match change {
+            Change::Ban(key) => Event::Revoked { key, height: block.height },
+            change => Event::Changed { height: block.height, change },
+        });
     }
     match (was_member, cx.is_member()) {
         (false, true) => {

@@ -6,6 +6,7 @@ pub mod batch;
 pub mod cadence;
 pub mod catch_up;
 pub mod consensus;
+pub(in crate::session) mod recent_norms;
 pub(in crate::session) mod speeds;
 pub mod worker;
 pub mod writes;

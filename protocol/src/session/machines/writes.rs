@@ -36,6 +36,8 @@ pub struct Writes {
     pub snapshots: Cadence,
     /// Checkpoints: two thirds of it.
     pub checkpoints: Cadence,
+    /// Earlier states, once this peer keeps some: half of the checkpoints' share.
+    states: Option<Cadence>,
     /// The bytes of contributions that wait for the next snapshot to replace them.
     backlog: u64,
     warned: bool,
@@ -50,6 +52,7 @@ impl Writes {
             since: now,
             snapshots: Cadence::new(0),
             checkpoints: Cadence::new(0),
+            states: None,
             backlog: 0,
             warned: false,
         };
@@ -85,6 +88,12 @@ impl Writes {
         self.backlog = 0;
     }
 
+    /// Records the write of a state that is kept for later, if one is due. Returns whether it was.
+    pub(crate) fn keep_state(&mut self, now: Time, bytes: u64) -> bool {
+        let states = self.states.get_or_insert(Cadence::new(self.snapshots.share));
+        states.is_due(now).then(|| states.spent(now, bytes)).is_some()
+    }
+
     /// The daily bytes of contributions, returned once, when they leave too little for even the rarest
     /// snapshots and checkpoints.
     pub fn excess(&mut self, now: Time) -> Option<u64> {
@@ -108,6 +117,10 @@ impl Writes {
         let rest = self.budget.saturating_sub(self.rate(now)).clamp(self.least(), self.least() * 3);
         self.snapshots.share = rest / 3;
         self.checkpoints.share = rest - rest / 3;
+        if let Some(states) = &mut self.states {
+            states.share = rest / 3;
+            self.checkpoints.share -= states.share;
+        }
     }
 }
 

@@ -86,6 +86,11 @@ impl Listening {
         self.progress > self.since && now.since(self.progress) < SILENT
     }
 
+    /// Whether all voters that are online have had time to answer, and no block has arrived meanwhile.
+    pub fn has_stalled(&self, now: Time) -> bool {
+        now >= self.progress + LONG
+    }
+
     pub fn timeouts(&self) -> [Time; 5] {
         let since = |span| self.since + span;
         [since(COURTESY), since(LONG), since(CLAIM_TIMEOUT), self.progress + CLAIM_TIMEOUT, self.ask_again]

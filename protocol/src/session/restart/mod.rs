@@ -68,7 +68,7 @@ impl Restart {
                 cx,
                 training,
                 format!(
-                    "the session's creator reset the committee at height {}, and other peers continued from \
+                    "the committee was reset at height {}, and other peers continued from \
                  there without the blocks that this peer has up to height {height}. To follow them, move \
                  this session's folder away and join again",
                     block.height - 1

@@ -99,7 +99,7 @@ impl Influence {
             }
         }
         tokens += self.updates(block, after)?;
-        if after.counted_tokens != before.counted_tokens + tokens {
+        if after.counted_tokens != block.rollback().map_or(before.counted_tokens, |to| to.tokens) + tokens {
             let counted = after.counted_tokens as i128 - i128::from(before.counted_tokens);
             return Err(format!("{counted} tokens are counted, the block has {tokens}"));
         }

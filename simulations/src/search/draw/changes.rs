@@ -23,7 +23,11 @@ pub(super) fn changes(draw: &mut Draw) {
         .filter(|peer| !setup.peers[*peer].seat && !setup.elected)
         .map(|peer| keys[peer])
         .collect();
-    let Some(end) = setup.manifest.stop_at.filter(|_| !everybody && !owners.is_empty() && random.chance(500))
+    let has_recovery = matches!(setup.seed % 8, 1 | 6);
+    let Some(end) = setup
+        .manifest
+        .stop_at
+        .filter(|_| !everybody && !owners.is_empty() && (random.chance(500) || has_recovery))
     else {
         return;
     };
@@ -45,8 +49,12 @@ pub(super) fn changes(draw: &mut Draw) {
         let later = at + random.span(Span::millis(1), Span::seconds(20));
         faults.extend(undoing.map(|change| (later, Fault::Change(change))));
     }
+    for _ in (0..1 + random.below(2)).filter(|_| has_recovery) {
+        faults
+            .push((growing(setup, Time(random.below(FAULTS.0 / 2))), Fault::rollback(1 + random.below(10))));
+    }
     let mut extensions = setup.manifest.extensions();
-    extensions.owner = Some(owners[0]);
+    (extensions.owner, extensions.recovery) = (Some(owners[0]), has_recovery);
     draw.setup.manifest.set_extensions(extensions);
     draw.setup.faults.extend(faults);
 }

@@ -3,6 +3,7 @@
 
 mod changes;
 mod methods;
+mod mishaps;
 mod stragglers;
 
 use driftless_protocol::agreed::committee::QuorumRule;
@@ -57,6 +58,9 @@ impl Draw {
     pub fn new(seed: u64) -> Draw {
         let mut draw = Draw::with_oldest_rules(seed);
         if Random::new(seed, "rules").chance(500) {
+            if seed % 8 == 2 {
+                return mishaps::mishap(seed);
+            }
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);
             methods::forwarding(&mut draw.setup);

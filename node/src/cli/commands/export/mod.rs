@@ -13,8 +13,8 @@ use driftless_compute::huggingface::{self, ExportOptions, Precision};
 use driftless_output::OutputFolder;
 use serde_json::json;
 
-use super::StateArgument;
-use super::eval::{load, or_best};
+use super::eval::load;
+use super::{EarlierFlags, StateArgument};
 use crate::engine::{map_base, shape_of, trained_shape_of};
 use crate::error::CommandError;
 use crate::files;
@@ -45,9 +45,8 @@ pub(crate) struct Options {
     /// [default: merge the adapters into the model].
     #[arg(long, value_name = "MODEL")]
     pub adapters: Option<String>,
-    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
-    #[arg(long)]
-    pub best: bool,
+    #[command(flatten)]
+    pub earlier: EarlierFlags,
     /// List everybody who contributed in the model card, also past members, by their chosen name and their key.
     #[arg(long)]
     pub credits: bool,
@@ -65,7 +64,8 @@ pub enum NumberType {
 /// Writes the folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     check_empty(&options.out)?;
-    let offline = or_best(load(dir, options.state.session.as_deref(), output)?, options.best, output)?;
+    let offline =
+        load(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
     if offline.charter.manifest.model.is_external() {
         if options.credits {
             return Err(CommandError::Usage("the export of a script's model has no model card for --credits; `driftless members` lists the contributors".into()));

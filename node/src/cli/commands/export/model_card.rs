@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::path::Path;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::session::credit::Total;
 
 use crate::error::CommandError;
@@ -67,11 +68,11 @@ fn noise(offline: &Offline) -> String {
     )
 }
 
-/// Everybody with a counted update, those with the most tokens first.
+/// Everybody with counted tokens, also in a parent session, those with the most tokens first.
 fn contributors(offline: &Offline) -> Vec<(PeerKey, Total)> {
     // The state was loaded from the same chain, so that can be read.
     let credit = verify::credit(&offline.folder, &offline.charter).unwrap_or_default();
-    let mut totals: Vec<_> = credit.totals.into_iter().filter(|(_, total)| total.updates > 0).collect();
+    let mut totals: Vec<_> = credit.totals.into_iter().filter(|(_, total)| total.tokens > 0).collect();
     totals.sort_by_key(|(_, total)| Reverse(total.tokens));
     totals
 }
@@ -120,7 +121,7 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
         }
     };
     let measured =
-        validation::loss(&offline.folder).filter(|(height, _)| *height <= offline.state.control.height);
+        validation::LOSS.read(&offline.folder).filter(|(height, _)| *height <= offline.state.control.height);
     let loss = measured.map_or(String::new(), |(height, loss)| {
         format!("| Validation loss | {loss:.4} nats per token, at height {height} |\n")
     });
@@ -131,10 +132,22 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
          {} |\n| Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n{loss}",
         opening(offline, data),
         manifest.model.parameters(),
-        training.learning_rate,
+        learning_rates(offline),
         training.batch,
         manifest.model.context(),
     ))
+}
+
+/// The manifest's peak learning rate, and the owner's changes of it.
+fn learning_rates(offline: &Offline) -> String {
+    let first = offline.charter.manifest.training.learning_rate;
+    let later = offline.state.control.changes().iter().filter_map(|(height, change)| match change {
+        Change::LearningRate(rate) => {
+            Some(format!("; {} after height {height}", first * (*rate as f32 / Change::WHOLE_RATE as f32)))
+        }
+        _ => None,
+    });
+    std::iter::once(first.to_string()).chain(later).collect()
 }
 
 /// Escapes text for Markdown.

@@ -16,7 +16,7 @@ use crate::creation::hub::{Fetched, Files};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
-use crate::creation::{disclosure, forecast};
+use crate::creation::{disclosure, forecast, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
@@ -92,6 +92,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     create_folder(folder, &created.manifest, &created.files)?;
     adopt_texts(folder, &created, scratch.path())?;
+    parent.map(|parent| successor::inherit_credit(parent, &own)).transpose()?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     drop((created, scratch));
     saved::keep(&own, &typed, None)?;

@@ -9,6 +9,7 @@ use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
 use crate::bandwidth::Rate;
+use crate::cli::commands::EarlierFlags;
 use crate::cli::commands::plan::{steps_per_second, tokens_per_second};
 use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
 
@@ -48,10 +49,12 @@ pub(crate) struct Options {
     /// A session is verified first, and the new one starts from its latest certified state. It inherits the
     /// model, method and dataset, and the hyperparameters unless you override them. Parameters and outer
     /// momentum are copied bit for bit, and the position in the dataset, the token count and the learning
-    /// rate schedule continue. The new manifest records its parent. Members and voters are not inherited and
+    /// rate schedule continue. The new manifest records its parent. Members keep their credit, but
     /// must join again. --stop-at and --tokens count from the start of the parent session.
     #[arg(long, value_name = "SOURCE")]
     pub from: Option<PathBuf>,
+    #[command(flatten)]
+    pub earlier: EarlierFlags,
     /// Fine-tune with LoRA [default rank: 16].
     ///
     /// This freezes the model of --from and trains adapters, which needs far less memory and bandwidth.

@@ -101,7 +101,7 @@ impl Options {
     fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let Options {
             name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
-            data, model, from, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
+            data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, committee, rules, tensors, dataset_size,
             group_size, outer_learning_rate, outer_momentum,
@@ -114,6 +114,8 @@ impl Options {
         vec![
             ("--tensors", tensors.is_some(), Scope::Script),
             ("--from", from.is_some(), Scope::BuiltInModel),
+            ("--best", earlier.best, Scope::Parent),
+            ("--height", earlier.height.is_some(), Scope::Parent),
             ("--model", model.is_some(), Scope::NamedModel),
             ("--data", !data.is_empty(), Scope::Dataset),
             ("--lora", lora.is_some(), Scope::Pretrained),
@@ -196,7 +198,13 @@ impl Options {
             };
             let manifest = Box::new(folder.manifest()?.manifest().clone());
             let model = model.map(Model::named).transpose().map_err(TermsError::from)?;
-            return Ok(Source::Parent(Parent { folder, manifest, model, text }));
+            return Ok(Source::Parent(Parent {
+                folder,
+                manifest,
+                earlier: self.earlier.choice(),
+                model,
+                text,
+            }));
         }
         if text.columns.is_empty()
             && tables::are_described(&driftless_compute::with_labels(&self.data), model)

@@ -31,8 +31,8 @@ pub struct Scene {
     name: String,
     me: PeerKey,
     creator: Option<PeerKey>,
-    /// Whether the creator can reset the committee.
-    resets: bool,
+    /// Who can reset the committee.
+    pub(crate) resetter: Option<PeerKey>,
     /// Whether members can be revoked.
     closed: bool,
     has_owner: bool,
@@ -44,10 +44,10 @@ impl Scene {
     /// The context for peer `me` with these bandwidth limits in the session of `charter`.
     pub fn new(charter: &Charter, me: PeerKey, caps: Caps) -> Scene {
         let manifest = &charter.manifest;
-        let (creator, resets) = match &manifest.committee {
-            Committee::Elected { founder: creator } => (Some(*creator), true),
-            Committee::Steward { key } => (Some(*key), false),
-            Committee::Named { .. } => (charter.token_issuer(), false),
+        let (creator, resetter) = match &manifest.committee {
+            Committee::Elected { founder: creator } => (Some(*creator), Some(*creator)),
+            Committee::Steward { key } => (Some(*key), None),
+            Committee::Named { .. } => (charter.token_issuer(), None),
         };
         // An initial voter delays no other peer, or was already warned by the plan.
         let is_first_voter = charter.founding_seats().contains(&me);
@@ -56,7 +56,7 @@ impl Scene {
             name: manifest.name.clone(),
             me,
             creator,
-            resets,
+            resetter,
             closed: charter.is_closed(),
             has_owner: charter.features.owner.is_some(),
             slow,
@@ -272,6 +272,9 @@ impl Scene {
         let silence =
             |heard: &Option<Time>| duration(Duration::from_micros(now.since(heard.unwrap_or_default()).0));
         let what = match away.as_slice() {
+            _ if voters < needed => {
+                format!("a quorum needs {needed} voters, but all except {voters} have left or were removed")
+            }
             [(one, heard)] => format!(
                 "{} has not answered for {}, and there is no quorum without it",
                 self.who(one),
@@ -292,13 +295,15 @@ impl Scene {
             }
         };
         let missing: Vec<PeerKey> = away.iter().map(|(key, _)| *key).collect();
-        let advice = self.advice_without(&missing, voters - needed, connected);
-        Wait { matter: Matter::Voters, what, seconds, mends_itself: true, advice, missing }
+        let advice = match voters.checked_sub(*needed) {
+            Some(spare) => self.advice_without(&missing, spare, connected),
+            None => vec![self.remedy_without(&missing)],
+        };
+        Wait { matter: Matter::Voters, what, seconds, mends_itself: voters >= needed, advice, missing }
     }
 
     /// Advice for when these voters are missing and the quorum tolerates only `spare` absences.
     fn advice_without(&self, missing: &[PeerKey], spare: usize, connected: usize) -> Vec<String> {
-        let name = quoted(&self.name);
         let creator = self.creator.filter(|creator| missing.contains(creator));
         let back = match missing {
             [one] => format!("{} is back", self.who(one)),
@@ -318,22 +323,28 @@ impl Scene {
                     .into(),
             );
         }
-        let remedy = match creator {
-            _ if self.resets && self.creator == Some(self.me) => {
+        let gone = if missing.len() == 1 { "it is" } else { "they are" };
+        advice.push(format!("if {gone} gone permanently: {}", self.remedy_without(missing)));
+        advice
+    }
+
+    fn remedy_without(&self, missing: &[PeerKey]) -> String {
+        let name = quoted(&self.name);
+        match self.resetter.filter(|resetter| !missing.contains(resetter)) {
+            Some(resetter) if resetter == self.me => {
                 format!("`driftless reset {name} --yes` makes the reachable peers the new voters")
             }
-            None if self.resets => {
-                "the creator can run `driftless reset --yes` to make the reachable peers the new voters"
-                    .into()
+            Some(_) => {
+                let role = if self.resetter == self.creator { "creator" } else { "owner" };
+                format!(
+                    "the {role} can run `driftless reset --yes` to make the reachable peers the new voters"
+                )
             }
-            _ => format!(
+            None => format!(
                 "`driftless leave {name}`, then `driftless new {name}-2 --from {name}` creates a session \
                  that continues from here"
             ),
-        };
-        let gone = if missing.len() == 1 { "it is" } else { "they are" };
-        advice.push(format!("if {gone} gone permanently: {remedy}"));
-        advice
+        }
     }
 }
 

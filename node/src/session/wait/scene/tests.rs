@@ -16,7 +16,7 @@ fn scene(me: u8) -> Scene {
         name: "plays".into(),
         me: key(me),
         creator: Some(CREATOR),
-        resets: true,
+        resetter: Some(CREATOR),
         closed: false,
         has_owner: false,
         slow: None,

@@ -1,6 +1,6 @@
 //! The outer step of the methods that average parameter differences, from the contributions or from their encoded mean.
 
-use super::{CandidateError, CandidateJob, Computed, Read};
+use super::{CandidateError, CandidateJob, Computed, Read, UpdateSizes};
 use crate::agreed::block::{Block, Slot};
 use crate::agreed::plan::Aggregation;
 use crate::basics::identity::{Hash, PeerKey};
@@ -9,7 +9,7 @@ use crate::method::aggregate::Rules;
 use crate::method::codec::Codec;
 use crate::method::threads::Threads;
 use crate::method::{
-    Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, full_weights, outer_gain,
+    Combine, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, full_weights, outer_gain,
 };
 
 impl CandidateJob {
@@ -97,28 +97,27 @@ impl CandidateJob {
         if contributions.is_empty()
             || chunks.is_none() && encoding.is_none() && !has_gain && !has_full_weights
         {
-            return method.outer_step_on(threads, arrays, contributions, rules).map(|()| Vec::new());
+            let found = method.outer_step_on(threads, arrays, contributions, rules)?;
+            if matches!(rules.combine, Combine::Mean | Combine::FedHyper(_)) && self.charter.features.recovery
+            {
+                self.sizes.extend(UpdateSizes::of(aggregation, contributions, &found));
+            }
+            return Ok(Vec::new());
         }
-        let (mut mean, length) = match chunks {
+        let (mut mean, found) = match chunks {
             Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = vec![0.0; values];
-                let Aggregate { norms, weights } = match has_full_weights {
+                let found = match has_full_weights {
                     true => full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?,
                     false => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
                 };
-                if aggregation.slot.stream == 0 {
-                    self.empty = Some(
-                        full_weights::empty(contributions, &norms)
-                            .map(|index| aggregation.parts[index].member)
-                            .collect(),
-                    );
-                }
-                (mean, norms.iter().zip(weights).fold(0.0, |sum, (norm, weight)| sum + weight * norm))
+                (mean, found)
             }
         };
+        self.sizes.extend(UpdateSizes::of(aggregation, contributions, &found));
         if has_gain {
-            outer_gain::lengthen(&mut mean, length);
+            outer_gain::lengthen(&mut mean, found.mean_norm());
         }
         let Some(encoding) = encoding else {
             method.step(arrays, Some(&mean));

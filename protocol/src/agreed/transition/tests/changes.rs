@@ -17,6 +17,10 @@ struct Steered {
 impl Steered {
     /// A session of private texts with a period of 15, which the members have joined with the invitation `ticket(CREATOR)`.
     fn new() -> Steered {
+        Steered::with_recovery(false)
+    }
+
+    fn with_recovery(has_recovery: bool) -> Steered {
         let signers = [1, 2, 3, 4].map(|n| Signer::from_seed([n; 32]));
         let (creator, mut preset) = (signers[CREATOR].key(), Manifest::preset("gpt:tiny").unwrap());
         preset.model = Model::Gpt(GptShape { layers: 4, heads: 1, width: 4, context: 4, vocabulary: 256 });
@@ -28,7 +32,7 @@ impl Steered {
         let mut manifest =
             Manifest { name: "steered".into(), rules: EXTENSIBLE_RULES, admission, ..manifest };
         let mut extensions = manifest.extensions();
-        extensions.owner = Some(creator);
+        (extensions.owner, extensions.recovery) = (Some(creator), has_recovery);
         manifest.set_extensions(extensions);
         let charter = Charter::new(manifest).unwrap();
         let mut session = Steered { state: charter.genesis_state(), charter, signers };
@@ -164,4 +168,26 @@ fn an_established_member_rejoins_with_a_revoked_invitation_and_a_stranger_does_n
     session.state.control = control.into();
     assert_eq!(session.join(STRANGER, CREATOR), Err("the invitation was revoked"));
     session.join(1, CREATOR).unwrap();
+}
+
+#[test]
+fn with_recovery_members_outlast_the_owner_who_invited_them() {
+    let mut session = Steered::with_recovery(true);
+    session.change(CREATOR, Change::Owner(session.key(1))).unwrap();
+    session.change(1, Change::Ban(session.key(CREATOR))).unwrap();
+    while session.state.control.member(&session.key(2)).is_some() {
+        session.close().unwrap();
+    }
+    assert_eq!(session.join(2, CREATOR), Ok(()));
+    assert!(session.join(STRANGER, CREATOR).is_err());
+}
+
+#[test]
+fn a_rollback_needs_the_feature_and_is_made_once() {
+    let rollback =
+        Change::Rollback(crate::agreed::block::Rollback { height: 1, asked_at: 2, ..Default::default() });
+    assert!(Steered::new().change(CREATOR, rollback).unwrap_err().contains("earlier release"));
+    let mut session = Steered::with_recovery(true);
+    session.change(CREATOR, rollback).unwrap();
+    assert_eq!(session.change(CREATOR, rollback), Err("the session has just been rolled back"));
 }

@@ -200,6 +200,17 @@ impl Schedule {
         }
     }
 
+    /// Drops all updates and assignments, and lets every client begin again with an unused update number.
+    pub(crate) fn restart(&mut self, rules: &Rules, now: f64) {
+        self.groups.clear();
+        self.late.clear();
+        self.version += 1;
+        self.arrived += 1;
+        for client in std::mem::take(&mut self.clients) {
+            self.join(rules, now, client.key, client.weight);
+        }
+    }
+
     /// Records a client's weight and its self-reported step time.
     pub fn describe(&mut self, key: &PeerKey, weight: u32, step: f64) {
         self.client_mut(key).into_iter().for_each(|client| (client.weight, client.step) = (weight, step));

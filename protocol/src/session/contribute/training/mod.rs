@@ -326,6 +326,12 @@ impl Training {
         self.stopped = Some(why);
     }
 
+    /// A rollback voids the updates in flight, and replaces the parameters that may have made training fail.
+    pub(super) fn rolled_back(&mut self) {
+        self.streams.iter_mut().for_each(|stream| stream.in_flight.clear());
+        self.stopped.take_if(|why| *why == Waiting::Stopped);
+    }
+
     /// Records the members selected for each open slot, stream 0 first.
     pub fn set_draws(&mut self, draws: &[(u32, Vec<PeerKey>)]) {
         self.contributors = draws.first().map_or(1, |(_, drawn)| drawn.len().max(1) as u32);

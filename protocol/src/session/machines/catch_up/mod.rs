@@ -81,6 +81,8 @@ struct Known {
     useless_requests: u32,
     /// It has deleted or skipped the block after this height.
     lacks_after: Option<Height>,
+    /// It was asked for blocks only to check its chain, and will be asked for its snapshot next.
+    is_probed: bool,
 }
 
 impl Known {
@@ -247,6 +249,17 @@ impl CatchUp {
     /// Whether no peer that is ahead has the block after `head`.
     pub(crate) fn are_blocks_gone(&self, head: Height) -> bool {
         self.heads.values().filter(|known| known.height() > head).all(|known| known.lacks_after == Some(head))
+    }
+
+    /// Records whether a peer's next blocks only serve to check its chain. Returns whether that was so before.
+    pub(crate) fn set_probed(&mut self, peer: PeerKey, is_probed: bool) -> bool {
+        self.heads.get_mut(&peer).is_some_and(|known| std::mem::replace(&mut known.is_probed, is_probed))
+    }
+
+    /// Records that a peer is asked for its snapshot now, if one is still wanted.
+    pub(crate) fn ask_for_snapshot(&mut self, now: Time, of: PeerKey) -> bool {
+        let wanted = self.asked.as_mut().filter(|(ask, _)| matches!(ask, Ask::Snapshot { .. }));
+        wanted.map(|asked| *asked = (Ask::Snapshot { of }, now)).is_some()
     }
 
     /// Whether `from` was asked for a snapshot, and answers now. One snapshot at a time.

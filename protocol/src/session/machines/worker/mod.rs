@@ -8,6 +8,7 @@ mod engine;
 #[allow(unreachable_pub)]
 mod gradients;
 mod in_flight;
+mod self_check;
 mod speculation;
 mod spot_check;
 #[allow(unreachable_pub)]
@@ -26,6 +27,7 @@ use crate::model::layout::LayoutError;
 use engine::{read, write};
 use gradients::Gradients;
 use in_flight::InFlight;
+use self_check::SelfCheck;
 use speculation::Speculation;
 use steps::Steps;
 
@@ -59,6 +61,8 @@ pub struct Worker<E> {
     gradients: Option<Gradients>,
     /// The state for FedProx and FedHyper.
     steps: Option<Steps>,
+    /// By fragment, if its updates are checked. Running statistics may leap, so theirs are not.
+    checks: BTreeMap<usize, SelfCheck>,
 }
 
 impl<E: Engine> Worker<E> {
@@ -85,7 +89,12 @@ impl<E: Engine> Worker<E> {
             speculation: Speculation::default(),
             gradients: Gradients::of(&charter.manifest),
             steps,
+            checks: BTreeMap::new(),
         };
+        if charter.features.recovery && worker.gradients.is_none() {
+            let checked = (0..worker.ranges.len()).filter(|fragment| worker.statistics != Some(*fragment));
+            worker.checks = checked.map(|fragment| (fragment, SelfCheck::default())).collect();
+        }
         worker.forget_residuals();
         Ok(worker)
     }
@@ -110,6 +119,7 @@ impl<E: Engine> Worker<E> {
                     }
                     (None, None) => self.engine.train(&samples, &progress)?,
                 };
+                self.checks.values_mut().for_each(|check| check.steps += losses.len() as u64);
                 Ok(WorkDone::Trained(losses))
             }
             Work::Encode { slot, outer, estimate, noise } => {
@@ -118,6 +128,9 @@ impl<E: Engine> Worker<E> {
                     Some(gradients) => gradients.encode(&self.ranges[fragment], estimate, noise)?,
                     None => self.encode(fragment, &outer, noise)?,
                 };
+                if let Some((check, codec)) = self.checks.get_mut(&fragment).zip(self.method.codec()) {
+                    check.check(codec, &bytes, &outer)?;
+                }
                 self.keep(slot, &bytes);
                 Ok(WorkDone::Encoded { slot, bytes })
             }

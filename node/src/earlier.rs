@@ -1,0 +1,91 @@
+//! Finds the earlier state of a session that the user has asked for.
+
+use std::collections::BTreeSet;
+
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::session::event::Snapshot;
+
+use crate::error::CommandError;
+use crate::offline::{self, Offline};
+use crate::privacy::Ledger;
+use crate::store::{SessionFolder, read_committees, read_snapshot, snapshot_heights, states};
+use crate::terminal::output::Output;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Earlier {
+    Best,
+    Height(Height),
+}
+
+impl std::str::FromStr for Earlier {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Earlier, Self::Err> {
+        match text.trim() {
+            "best" => Ok(Earlier::Best),
+            height => height.parse().map(Earlier::Height).map_err(|_| "expected `best` or a height"),
+        }
+    }
+}
+
+impl Offline {
+    /// Replaces the latest state by an earlier one, if one is chosen.
+    pub(crate) fn at(self, choice: Option<Earlier>, output: Output) -> Result<Offline, CommandError> {
+        let Some(choice) = choice else { return Ok(self) };
+        let Offline { folder, charter, state, .. } = self;
+        let latest = state.control.height;
+        drop(state);
+        let (start, height) = match choice {
+            Earlier::Best => {
+                let missing = "this folder has no best state. The owner and the voters keep one once they have measured a loss";
+                let best = states::read_best(&folder, &charter)?
+                    .ok_or_else(|| unavailable(&folder, missing, latest))?;
+                let height = best.state.control.height;
+                describe_best(&folder, height, latest, output);
+                (Some(best), height)
+            }
+            Earlier::Height(height) => match stored_heights(&folder).range(..=height).next_back() {
+                Some(&at) if snapshot_heights(&folder)?.contains(&at) => {
+                    (Some(read_snapshot(&folder, &charter, at)?), height)
+                }
+                Some(&at) => (states::read(&folder, &charter, at)?, height),
+                None => (None, height),
+            },
+        };
+        if let Some(Snapshot { block: Some(block), .. }) = &start
+            && !read_committees(&folder, &charter)?.certifies(&charter, block)
+        {
+            return Err(offline::OfflineError::NotCertified(block.block.height).into());
+        }
+        let (state, _) = offline::replay(&folder, &charter, start, height)?;
+        if state.control.height != height {
+            return Err(unavailable(
+                &folder,
+                &format!("the state of height {height} is not in this folder"),
+                latest,
+            ));
+        }
+        Ok(Offline { folder, charter, state, missing: 0 })
+    }
+}
+
+fn describe_best(folder: &SessionFolder, height: Height, latest: Height, output: Output) {
+    output.note(&format!(
+        "note: the best measured state has height {height}, and the latest has {}",
+        latest.max(height)
+    ));
+    if !matches!(Ledger::open(folder), Ok(None)) {
+        output.note("warning: the best state was chosen with this site's own data, and its privacy budget does not cover that choice");
+    }
+}
+
+fn stored_heights(folder: &SessionFolder) -> BTreeSet<Height> {
+    let kept = states::older(folder).into_iter().chain(states::best(folder).map(|best| best.height));
+    kept.chain(snapshot_heights(folder).unwrap_or_default()).collect()
+}
+
+fn unavailable(folder: &SessionFolder, what: &str, latest: Height) -> CommandError {
+    let earlier: String =
+        stored_heights(folder).range(..latest).map(|height| format!("{height}, ")).collect();
+    CommandError::Failed(format!("{what}. The states here have the heights {earlier}{latest}"))
+}

@@ -1,0 +1,106 @@
+//! An organizer recovers a session from its mishaps.
+
+use super::*;
+
+/// A model that learns within seconds.
+const QUICK: &str = "new plays --data text.txt --model gpt:1-2-16-16 --batch 32 --period 10 --tokens 2M --learning-rate 0.01 --seed 1";
+const PACE: &str = "--least-step 12000";
+
+/// Starts such a session with a member. Returns both nodes, and the invitation.
+fn train_together(creator: &User, member: &User) -> (Running, Running, String) {
+    let mut first = creator.starts(&format!("{QUICK} {PACE} --min-sites 2"));
+    let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let mut second = member.starts(&format!("join {invitation} {PACE} --keep-history"));
+    second.event("joined");
+    (first, second, invitation)
+}
+
+fn status(user: &User) -> Value {
+    user.objects("status").remove(0)
+}
+
+fn loss(user: &User, flags: &str) -> f64 {
+    user.objects(&format!("eval plays {flags}"))[0]["loss"].as_f64().unwrap()
+}
+
+#[test]
+fn a_wrecked_model_is_rolled_back_and_ends_like_an_undisturbed_one() {
+    let [creator, member, absent, undisturbed, its_member] = [(); 5].map(|()| User::new());
+    let (mut reference, _other, _) = train_together(&undisturbed, &its_member);
+    member.objects("set --name Ada");
+    let (mut first, mut second, invitation) = train_together(&creator, &member);
+    absent.joins(&invitation).interrupt();
+    first.until("some progress", |line| line["tokens"].as_u64() > Some(300_000));
+    first.event("validated");
+
+    // 50% was meant.
+    let changed = creator.objects("change --learning-rate 0.5").remove(0);
+    assert!(changed["warning"].as_str().unwrap().contains("5000%"), "{changed}");
+    first.until("the warning", |line| line["text"].as_str().is_some_and(|text| text.contains("has jumped")));
+    creator.objects("change --pause");
+    first.interrupt();
+    let mut first = creator.starts(&format!("run {PACE}{}", listen_flags(&first)));
+    waits(&mut first, "has paused training for all");
+    let wrecked = status(&creator);
+    assert!(wrecked["validation_warning"].as_str().unwrap().contains("--rollback best"), "{wrecked}");
+    let (best, height) = (loss(&creator, "--best"), number(&wrecked, "best_height"));
+    assert!(loss(&creator, "") > 1.1 * best);
+    assert_eq!(loss(&member, &format!("--height {height}")), best);
+    member.runs("sample --best").refused(1, &["The owner and the voters keep one"]);
+    creator.runs("change --rollback 999999").refused(1, &[&format!(" {height}, ")]);
+
+    let changes = creator.objects("change --rollback best");
+    assert_eq!((&changes[0]["height"], &changes[1]["value"]), (&changes[1]["height"], &1_000_000.into()));
+    assert_eq!(loss(&creator, ""), best);
+    creator.objects("change --resume");
+    let last = last_block(&mut first);
+    assert_eq!(last_block(&mut second)["digest"], last["digest"]);
+    assert_eq!(last_block(&mut absent.starts("run"))["digest"], last["digest"]);
+    assert_eq!(second.events("joined").count(), 1);
+    last_block(&mut reference);
+    let (recovered, expected) = (loss(&creator, ""), loss(&undisturbed, ""));
+    eprintln!("the loss is {recovered} after the rollback, and {expected} undisturbed");
+    assert!(recovered < 1.02 * expected);
+    let verified = member.objects("verify --replay").remove(0);
+    assert_eq!((&verified["replayed_from"], &verified["digest"]), (&0.into(), &last["digest"]));
+    assert_eq!(verified["changes"][2]["value"]["height"], height);
+
+    let kept = status(&creator)["kept_heights"][0].clone();
+    first.interrupt();
+    assert_eq!(
+        creator.starts(&format!("new more --from plays --height {kept}")).event("founded")["founded_on"]["height"],
+        kept
+    );
+    creator.objects("export more --out model --credits");
+    assert!(
+        std::fs::read_to_string(creator.home.path().join("model/README.md")).unwrap().contains("| Ada |")
+    );
+}
+
+#[test]
+fn a_new_owner_resets_the_voters_after_a_restart_and_its_pending_changes_apply_together() {
+    let (creator, owner) = (User::new(), User::new());
+    let (mut first, invitation) = creator.creates("plays");
+    let mut second = owner.joins(&invitation);
+    creator.objects(&format!("change --pause --owner {}", key(&owner)));
+    second.until("the new owner", |line| line["change"] == "owner");
+    owner.runs("leave").refused(1, &["can resume it", "--yes"]);
+    creator.runs("reset --yes").refused(1, &["only the session's owner"]);
+    owner.runs("reset --yes").refused(1, &["no reset is needed"]);
+    assert!(creator.objects("stop")[0]["warning"].as_str().unwrap().contains("no quorum without this peer"));
+    first.wait();
+
+    let _unanswered = owner.starts("change --resume --period 3");
+    eventually("pending changes", || {
+        (status(&owner)["pending_changes"][1]["change"] == "resume").then_some(())
+    });
+    second.signal(libc::SIGKILL);
+    second.wait();
+    let mut second = owner.starts("run --least-step 100000");
+    waits(&mut second, "no quorum without it");
+    assert_eq!(status(&owner)["missing_voters"][0], key(&creator));
+    owner.objects("reset --yes");
+    let [period, resume] = ["period", "resume"].map(|name| second.until(name, |line| line["change"] == name));
+    assert_eq!(period["height"], resume["height"]);
+    second.until("a block that counts it", |line| line["closed"][0]["counted"] == 1);
+}
