@@ -175,7 +175,7 @@ impl SessionTerms {
         if self.owner.is_some() {
             let period = if self.private { "lengthen the period" } else { "change the period" };
             let what = format!(
-                "the creator can move the end, change the learning rate, {period}, pause, remove members, and hand these \
+                "the creator can move the end, change the learning rate, {period}, pause, roll back, remove members, and hand these \
                  rights on; your own limits and privacy settings always hold"
             );
             rows.push(("later changes", what));

@@ -122,7 +122,7 @@ fn the_owner_votes_alone_while_the_candidates_are_switched_off() {
 
 #[test]
 fn the_changes_of_a_scenario_are_made_and_recorded() {
-    let text = "name = 'x'\ntokens = 2000\npeers = [{ role = 'voter' }, { role = 'contributor' }]\nfaults = [\n\
+    let text = "name = 'x'\ntokens = 2000\npeers = [{ role = 'voter', step = '100ms' }, { role = 'contributor', step = '100ms' }]\nfaults = [\n\
                 { kind = 'change', at = '2s', learning-rate-factor = 0.5, end = 2500 },\n\
                 { kind = 'change', at = '5s', rollback = 8, owner = 1 },\n]";
     let plan = Scenario::parse(text).unwrap().plan().unwrap();

@@ -104,3 +104,19 @@ fn a_new_owner_resets_the_voters_after_a_restart_and_its_pending_changes_apply_t
     assert_eq!(period["height"], resume["height"]);
     second.until("a block that counts it", |line| line["closed"][0]["counted"] == 1);
 }
+
+#[test]
+fn a_sole_voter_comes_back_with_nothing_but_its_key() {
+    let [creator, member, heir] = [(); 3].map(|()| User::new());
+    let (mut first, invitation) = creator.creates("plays");
+    let mut second = member.joins(&invitation);
+    both_are_counted(&mut second);
+    first.interrupt();
+    std::fs::copy(creator.dir().join("identity"), heir.dir().join("identity")).unwrap();
+    let invitation = member.objects("invite")[0]["invitation"].as_str().unwrap().to_owned();
+    let mut back = heir.starts(&format!("join {invitation} --least-step 100000"));
+    waits(&mut back, "has stopped signing");
+    heir.objects("resume --vote");
+    let height = first.events("block").map(|block| number(block, "height")).max().unwrap();
+    second.until("later blocks", |line| line["event"] == "block" && number(line, "height") > height + 4);
+}

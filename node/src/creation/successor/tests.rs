@@ -123,6 +123,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
     (before.rules, before.stop_at, before.snapshot_every, before.slowest_link) =
         (7, Some(1 << 20), 77, 77_777);
     (before.init_scale, before.max_lag, before.max_contributors) = (0.5, 3, 7);
+    before.clip = clip_for(&before.committee, before.admission, &before.method);
     let inherited = serde_json::json!({
         "nonce": Hash::of(b"nonce"), "repeatable": true, "cooldown": 0.5, "beta1": 0.5, "beta2": 0.75, "rate_scaling": 3,
         "full_work": true, "tuned_for": 4, "max_site_weight": 9, "hub_datasets": ["hf://datasets/a/b@c"],

@@ -21,6 +21,14 @@ const WAIT: Duration = Duration::from_secs(20);
 /// Checks all changes of the peer `me`, submits them, and returns one answer for each.
 pub(super) async fn change(running: SessionControl, me: PeerKey, question: Question) -> Answer {
     let Question { changes, yes: is_confirmed, interactive, .. } = question;
+    // The command has read its height from the disk, which may be ahead of the roster.
+    if let Some(rollback) = changes.iter().find_map(|change| change.rollback()) {
+        running
+            .reaches(WAIT / 4, |roster| {
+                roster.head.iter().any(|(_, control)| control.height >= rollback.asked_at)
+            })
+            .await;
+    }
     let (charter, control) = running.roster().head.clone().ok_or("the session is still starting")?;
     check(&charter, &control, me, &changes, is_confirmed)?;
     let doubt = |change: &Change| doubt(&charter, &control, *change).filter(|_| !is_confirmed);

@@ -129,6 +129,10 @@ impl Pending {
         let Ok(key) = transition::check_evidence(&cx.charter, cx.scope(), control, &evidence) else {
             return;
         };
+        // A sole voter that banned itself would end the session for good. It stops signing instead, until its user decides.
+        if key == cx.me && cx.voters() == [key] {
+            return;
+        }
         if !matches!(evidence, Evidence::Revoked(_) | Evidence::FailedChecks(_)) {
             cx.warn(format!("{} equivocated: it signed two conflicting messages", key.short()));
         }

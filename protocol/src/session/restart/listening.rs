@@ -130,7 +130,9 @@ impl Restart {
     /// Asks until nothing that was signed before can be missed. Returns whether that is so now.
     pub fn continue_listening(&mut self, now: Time, cx: &mut Context, catch_up: &CatchUp) -> bool {
         let (needs, alone, head) = (needs(cx), decides_alone(cx), cx.height());
-        let more = catch_up.has_more(head);
+        // A sole voter that joins with nothing but its key knows of no member to ask, but its invitation names a later block.
+        let is_early = alone && cx.options.invited.as_ref().is_some_and(|(height, _)| head < *height);
+        let more = catch_up.has_more(head) || is_early;
         let others: Vec<PeerKey> = match alone {
             true => cx.connected.iter().copied().collect(),
             false => cx.voters().iter().filter(|key| **key != cx.me).copied().collect(),

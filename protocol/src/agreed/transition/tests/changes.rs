@@ -173,6 +173,7 @@ fn an_established_member_rejoins_with_a_revoked_invitation_and_a_stranger_does_n
 #[test]
 fn with_recovery_members_outlast_the_owner_who_invited_them() {
     let mut session = Steered::with_recovery(true);
+    session.state.control.seats = vec![session.key(1)];
     session.change(CREATOR, Change::Owner(session.key(1))).unwrap();
     session.change(1, Change::Ban(session.key(CREATOR))).unwrap();
     while session.state.control.member(&session.key(2)).is_some() {
