@@ -37,6 +37,11 @@ impl Standing {
         self.charter.quorum(self.control.seats.len())
     }
 
+    /// Those that have neither left nor been removed.
+    pub(crate) fn remaining_voters(&self) -> usize {
+        self.control.seats.iter().filter_map(|voter| self.control.seat_of(voter)).count()
+    }
+
     fn present_voters(&self) -> usize {
         self.control.seats.len() - self.missing.len()
     }
@@ -70,8 +75,7 @@ impl Standing {
     /// Why the session could never go on if this peer left.
     pub(crate) fn harm_of_leaving(&self) -> Option<String> {
         let others = self.others()?;
-        let voters = self.control.seats.iter().filter_map(|voter| self.control.seat_of(voter)).count();
-        if self.is_voter() && voters == self.quorum() {
+        if self.is_voter() && self.remaining_voters() == self.quorum() {
             return Some(format!(
                 "there is no quorum without this peer's vote, so leaving also ends the session for its {others} other members"
             ));

@@ -20,15 +20,10 @@ pub const KEPT_CHAIN: u64 = 4_000_000;
 const RECORDS: u64 = 6_000_000;
 const DAY: f64 = 86_400.0;
 
-/// The number of older states of this size that a voter keeps, besides the best one: as many as fit into 4 GB, from 1 to 4.
-pub fn older_states(bytes: u64) -> usize {
-    (4_000_000_000 / bytes.max(1)).clamp(1, 4) as usize
-}
-
 /// Bytes on a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Disk {
-    /// Snapshots of the outer state, a voter's earlier states, and the frozen base model of LoRA adapters.
+    /// Snapshots of the outer state, and the frozen base model of LoRA adapters.
     pub snapshots: u64,
     /// Contributions since the older snapshot.
     pub blobs: u64,
@@ -91,9 +86,8 @@ pub(super) fn disk(
     // Moments that the optimizer does not have take no space in a file.
     let holes = if n < CHECKPOINTS_IN_FILES { 0 } else { 4 * (2 * n - moments(manifest)) };
     let base = manifest.origin.base().map_or(0, |file| file.length);
-    let earlier = if role == Role::Voter { older_states(snapshot as u64) + 1 } else { 0 };
     Disk {
-        snapshots: ((snapshot * (kept + 1.0 + earlier as f64)) as u64).saturating_add(base),
+        snapshots: ((snapshot * (kept + 1.0)) as u64).saturating_add(base),
         blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
         chain: chain as u64 + RECORDS,
         checkpoints: match role {

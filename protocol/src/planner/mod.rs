@@ -37,7 +37,7 @@ pub use advice::{Advice, MEASURED, measured_loss, recommend};
 pub use averaging::averaging_time;
 pub use disk::Disk;
 #[doc(hidden)]
-pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT, older_states};
+pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 pub use pace::{ON_A_LINE, Pace};

@@ -120,6 +120,11 @@ impl Replay {
         if !certified.is_certified(self.charter.session, seats, self.charter.quorum(seats.len())) {
             return Err(ReplayError::NotCertified(height));
         }
+        if block.rollback().is_some() {
+            let reason =
+                "the chain does not record how far each peer had trained when the owner rolled back".into();
+            return Ok(Verdict::Unknowable { height, reason });
+        }
         for closing in block.closings() {
             if let Some(reason) = self.unknowable(closing) {
                 return Ok(Verdict::Unknowable { height, reason });

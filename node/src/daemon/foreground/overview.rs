@@ -80,7 +80,7 @@ impl Hosted {
 
     /// Past and present members, those with the most tokens first.
     fn peers(&self, own: PeerKey) -> Vec<Value> {
-        let (Some(running), Some(status)) = (&self.running, self.status()) else { return Vec::new() };
+        let (Some(running), Some(_)) = (&self.running, self.status()) else { return Vec::new() };
         let roster = running.control.roster();
         let totals = &roster.credit.totals;
         let mut keys: Vec<&PeerKey> =
@@ -90,9 +90,10 @@ impl Hosted {
             keys.into_iter().enumerate().filter(|(rank, key)| *rank < LISTED_MEMBERS || **key == own);
         let peer = |(_, key): (usize, &PeerKey)| {
             let total = totals.get(key).cloned().unwrap_or_default();
+            let is_voter = roster.head.iter().any(|(_, control)| control.seat_of(key).is_some());
             json!({
                 "key": key, "name": total.name(), "tokens": total.tokens, "updates": total.updates, "own": *key == own,
-                "member": roster.members.contains(key), "voter": status.status.seats.contains(key),
+                "member": roster.members.contains(key), "voter": is_voter,
             })
         };
         listed.map(peer).collect()
@@ -140,6 +141,7 @@ impl Foreground {
         };
         let (core, (own_tokens, own_share)) = (&status.status, hosted.share_of(self.node.key()));
         let (left_out, standing) = (hosted.left_out(), self.standing(status.session));
+        let voters = standing.as_ref().map_or(core.seats.len(), Standing::remaining_voters);
         let mut object = json!({
             "session": hosted.id,
             "name": status.name,
@@ -166,7 +168,7 @@ impl Foreground {
             "sites_warning": LeftOut::warning(&left_out).filter(|text| status.warning.as_ref() != Some(text)),
             "left_out": left_out,
             "owner": hosted.owner(),
-            "depends_on": core.all_needed.then(|| dependence(&hosted.manifest, core.seats.len(), core.voter)),
+            "depends_on": core.all_needed.then(|| dependence(&hosted.manifest, voters, core.voter)),
             "barred": core.barred,
             "disk": status.disk,
             "ended": !hosted.is_live(),

@@ -10,7 +10,6 @@ use driftless_platform::machine::free_disk;
 use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
-use driftless_protocol::planner::older_states;
 use driftless_protocol::session::event::Event;
 use tokio::task::JoinHandle;
 
@@ -213,6 +212,11 @@ impl Driver {
 async fn outcome(task: Option<JoinHandle<Result<(), String>>>) -> Result<(), String> {
     let Some(task) = task else { return Ok(()) };
     task.await.map_err(|error| error.to_string())?
+}
+
+/// The number of older states of this size to keep: as many as fit into 4 GB, from 1 to 4.
+fn older_states(bytes: u64) -> usize {
+    (4_000_000_000 / bytes.max(1)).clamp(1, 4) as usize
 }
 
 fn bytes_of(state: &State) -> u64 {

@@ -284,6 +284,7 @@ pub enum PacingName {
 }
 
 fn only_in_long_help(flag: Arg) -> Arg {
-    let is_special = flag.get_help_heading().is_some();
+    let is_special =
+        flag.get_help_heading().is_some() || ["best", "height"].contains(&flag.get_id().as_str());
     flag.hide_short_help(is_special)
 }
