@@ -4,6 +4,8 @@
 
 #![doc(hidden)]
 
+#[cfg(unix)]
+mod awake;
 pub mod machine;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]

@@ -9,10 +9,12 @@ pub use std::os::unix::fs::FileExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+pub use crate::awake::Awake;
 
 /// Options with which a new file is readable by its owner only.
 pub fn private_file() -> OpenOptions {
@@ -177,50 +179,4 @@ pub fn has_hung_up(stream: &BlockingStream) -> bool {
     // SAFETY: the pointer is to one valid entry, and the call does not wait.
     unsafe { libc::poll(&raw mut watched, 1, 0) };
     watched.revents & (libc::POLLHUP | libc::POLLERR) != 0
-}
-
-/// Keeps the machine from going to sleep when idle, until it is dropped. The user can still suspend it.
-#[derive(Debug)]
-pub struct Awake(Vec<Child>);
-
-impl Awake {
-    /// Each of the system's programs holds its lock while `cat` runs, whose input ends with this process however that ends.
-    /// A system without them has no idle sleep to prevent.
-    pub fn keep() -> Awake {
-        let programs: &[&[&str]] = match cfg!(target_os = "macos") {
-            true => &[&["caffeinate", "-i"]],
-            // GNOME has locks of its own.
-            false => &[
-                &["systemd-inhibit", "--what=idle", "--who=Driftless", "--why=Training a model"],
-                &[
-                    "gnome-session-inhibit",
-                    "--inhibit",
-                    "suspend",
-                    "--app-id",
-                    "Driftless",
-                    "--reason",
-                    "Training a model",
-                ],
-            ],
-        };
-        let start = |words: &&[&str]| {
-            let mut command = Command::new(words[0]);
-            command
-                .args(&words[1..])
-                .arg("cat")
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .ok()
-        };
-        Awake(programs.iter().filter_map(start).collect())
-    }
-}
-
-impl Drop for Awake {
-    fn drop(&mut self) {
-        // Waiting closes the input.
-        self.0.drain(..).for_each(|mut child| drop(std::thread::spawn(move || child.wait())));
-    }
 }

@@ -219,4 +219,9 @@ impl Awake {
         });
         Awake(sender)
     }
+
+    /// Why the machine could not be kept awake. Windows grants that to every program.
+    pub fn refusal(&self) -> Option<&str> {
+        None
+    }
 }

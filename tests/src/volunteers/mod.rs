@@ -1,5 +1,6 @@
 //! What a volunteer lives with: consent, limits, several sessions, credit, the terminal, the dashboard and the service.
 
+mod awake;
 mod consent;
 mod credit;
 mod dashboard;

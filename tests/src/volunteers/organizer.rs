@@ -1,7 +1,5 @@
 //! An organizer runs a session with several volunteers, and changes it while it runs.
 
-use std::os::unix::fs::PermissionsExt;
-
 use super::*;
 
 /// The story of docs/sessions.md. Only the model and the pace differ from the defaults, and the members volunteer to vote.
@@ -90,31 +88,4 @@ fn a_paused_creator_votes_for_its_first_member_and_hands_the_session_over() {
     node.until("the new owner", |line| line["change"] == "owner");
     member.objects("change --end 1 --yes");
     assert_eq!(last_block(&mut first)["digest"], last_block(&mut node)["digest"]);
-}
-
-#[test]
-fn the_machine_is_kept_awake_while_it_trains_unless_that_is_turned_off() {
-    let user = User::new();
-    let (home, path) = (user.home.path(), std::env::var("PATH").unwrap());
-    // The file exists for as long as the lock would be held.
-    std::fs::write(home.join("systemd-inhibit"), "#!/bin/sh\necho \"$1\" >lock\ncat\nrm lock").unwrap();
-    std::fs::set_permissions(home.join("systemd-inhibit"), PermissionsExt::from_mode(0o755)).unwrap();
-    let is_held = |held: bool| {
-        let lock = || std::fs::read_to_string(home.join("lock")).is_ok_and(|what| what == "--what=idle\n");
-        eventually("a change of the lock", || (lock() == held).then_some(()));
-    };
-    if driftless_platform::machine::is_on_battery() == Some(true) {
-        return eprintln!("skipped: this machine runs on its battery");
-    }
-    let mut command = user.command(&format!("--json {}", new("plays")));
-    let node = Running::of(command.env("PATH", format!("{}:{path}", home.display())));
-    is_held(true);
-    for (command, held) in
-        [("pause", false), ("resume", true), ("set --keep-awake false", false), ("set --keep-awake", true)]
-    {
-        user.objects(command);
-        is_held(held);
-    }
-    node.signal(libc::SIGKILL);
-    is_held(false);
 }

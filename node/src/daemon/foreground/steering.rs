@@ -146,6 +146,13 @@ impl Foreground {
             true => _ = self.awake.get_or_insert_with(Awake::keep),
             false => self.awake = None,
         }
+        if let Some(reason) = self.awake.as_ref().and_then(Awake::refusal) {
+            static WARNED: std::sync::Once = std::sync::Once::new();
+            WARNED.call_once(|| self.output.note(&format!(
+                "warning: this machine may go to sleep while it trains ({reason}). Turn off automatic suspend in its power \
+                 settings; `driftless set --keep-awake false` hides this warning"
+            )));
+        }
     }
 
     /// Starts a session that was added. If it cannot start, it is removed.
