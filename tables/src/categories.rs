@@ -36,9 +36,10 @@ impl Categories {
     pub(crate) fn find(&self, cell: &Cell<'_>, mark: Mark) -> Option<u32> {
         let exact = if let Cell::Text(text) = cell { self.exact.get(*text) } else { None };
         let by_key = || self.by_key.get(&mark.code(cell).0);
-        // Schemas under rules 5 list numbers with the precision of an f32.
+        // Schemas under rules 5 list numbers with the precision of an f32, and classes that are amounts are listed as numbers.
+        let is_listed_so = || mark.is_rules_5() || crate::number::amount(&cell.to_text()).is_some();
         let rounded =
-            || self.by_key.get(&mark.number(cell, "").ok()??.to_string()).filter(|_| mark.is_rules_5());
+            || self.by_key.get(&mark.number(cell, "").ok()??.to_string()).filter(|_| is_listed_so());
         exact.or_else(by_key).or_else(rounded).copied()
     }
 }

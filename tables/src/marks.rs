@@ -18,7 +18,24 @@ const SAMPLE: usize = 200;
 pub(crate) struct Mark {
     decimal: Option<Decimal>,
     order: Option<Order>,
+    currency: Currency,
     dialect: Dialect,
+}
+
+/// The signs of a column's amounts. Amounts in different currencies cannot be compared, so they are not numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Currency {
+    #[default]
+    Unknown,
+    One(char),
+    /// The column has several currencies, or many other texts such as "$10 to $20".
+    Mixed,
+}
+
+impl Currency {
+    fn allows(self, sign: char) -> bool {
+        self == Currency::Unknown || self == Currency::One(sign)
+    }
 }
 
 /// The evidence from a column's cells.
@@ -29,6 +46,12 @@ struct Said {
     day: bool,
     month: bool,
     dates: bool,
+    currency: Currency,
+    /// The decimal separator of its amounts, which says nothing about other columns.
+    of_amounts: Option<Decimal>,
+    /// The cells that have an amount, and the later ones that have neither that nor a number.
+    amounts: u64,
+    words: u64,
 }
 
 impl Said {
@@ -37,6 +60,15 @@ impl Said {
             Evidence::Only(Decimal::Point) => self.point = true,
             Evidence::Only(Decimal::Comma) => self.comma = true,
             Evidence::None | Evidence::Unsure => {}
+        }
+        if let Some((sign, digits)) = number::amount(text).filter(|_| dialect == Dialect::Rules6) {
+            self.currency = if self.currency.allows(sign) { Currency::One(sign) } else { Currency::Mixed };
+            if let Evidence::Only(decimal) = number::evidence(&digits) {
+                self.of_amounts.get_or_insert(decimal);
+            }
+            self.amounts += 1;
+        } else if self.amounts > 0 && !Cell::Text(text).is_blank() && !number::looks_like_one(text) {
+            self.words += 1;
         }
         if !text.contains(['/', '-']) {
             return;
@@ -73,8 +105,12 @@ fn local_time(text: &str, dialect: Dialect) -> (&str, f64) {
 
 impl Mark {
     /// The conventions of a schema's own names.
-    pub(crate) const PLAIN: Mark =
-        Mark { decimal: Some(Decimal::Point), order: None, dialect: Dialect::Rules5 };
+    pub(crate) const PLAIN: Mark = Mark {
+        decimal: Some(Decimal::Point),
+        order: None,
+        currency: Currency::Unknown,
+        dialect: Dialect::Rules5,
+    };
 
     pub(crate) fn is_rules_5(self) -> bool {
         self.dialect == Dialect::Rules5
@@ -107,15 +143,26 @@ impl Mark {
             _ => None,
         };
         let mark = |said: &Said| Mark {
-            decimal: if plain { usual } else { said.decimal().or(usual) },
+            decimal: if plain { usual } else { said.decimal().or(said.of_amounts).or(usual) },
             order: said.order().or(order),
+            currency: if 10 * said.words > said.amounts { Currency::Mixed } else { said.currency },
             dialect: sheet.dialect,
         };
         Ok(said.iter().map(mark).collect())
     }
 
-    /// The number in a cell, if there is one; true is 1.
+    /// The number or the amount of money in a cell, if there is one; true is 1.
     pub(crate) fn number(self, cell: &Cell<'_>, column: &str) -> Result<Option<f32>, CellError> {
+        match (self.bare_number(cell, column)?, cell) {
+            (None, Cell::Text(text)) if self.dialect == Dialect::Rules6 => {
+                let amount = number::amount(text).filter(|(sign, _)| self.currency.allows(*sign));
+                amount.map_or(Ok(None), |(_, digits)| self.bare_number(&Cell::Text(&digits), column))
+            }
+            (number, _) => Ok(number),
+        }
+    }
+
+    fn bare_number(self, cell: &Cell<'_>, column: &str) -> Result<Option<f32>, CellError> {
         let text = match cell {
             Cell::Text(text) => *text,
             Cell::Number(number) => return Ok(Some(*number as f32).filter(|number| number.is_finite())),
@@ -146,7 +193,7 @@ impl Mark {
     /// A cell as a category: the key that all its spellings share, and this spelling. 007, 7 and 7.0 have the same key.
     pub(crate) fn code(self, cell: &Cell<'_>) -> (String, String) {
         let same = |text: String| (text.clone(), text);
-        match (cell, self.number(cell, "")) {
+        match (cell, self.bare_number(cell, "")) {
             (Cell::Text(text), _) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
                 let digits = text.trim_start_matches('0');
                 (if digits.is_empty() { "0" } else { digits }.to_owned(), (*text).to_owned())

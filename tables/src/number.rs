@@ -47,6 +47,19 @@ pub(crate) fn number(text: &str, decimal: Decimal) -> Option<f32> {
     plain(&format!("{}{whole}.{fraction}{}", parts.sign, parts.exponent).replace(".e", ".0e"))
 }
 
+/// The currency sign and the number of an amount such as -$12.50, ($12.50) or 12,50 €.
+pub(crate) fn amount(text: &str) -> Option<(char, String)> {
+    let currency = text.chars().find(|one| matches!(one, '$' | '£' | '¥' | '\u{20a0}'..='\u{20c0}'))?;
+    let (before, after) = text.split_once(currency)?;
+    if !matches!(before, "" | "-" | "\u{2212}" | "+" | "(") && !matches!(after, "" | ")") {
+        return None;
+    }
+    let digits = [before.trim(), after.trim()].concat();
+    let debt =
+        digits.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).map(|inner| format!("-{inner}"));
+    Some((currency, debt.unwrap_or(digits))).filter(|(_, digits)| looks_like_one(digits))
+}
+
 /// Whether it could be a number, whatever separates its parts.
 pub(crate) fn looks_like_one(text: &str) -> bool {
     plain(text).is_some() || [Decimal::Point, Decimal::Comma].iter().any(|mark| number(text, *mark).is_some())

@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read};
 use std::path::Path;
 
-use csv::{ErrorKind, ReaderBuilder};
+use csv::{ReaderBuilder, StringRecord};
 use parquet::record::{Field, Row};
 
 use super::{EachRecord, Json, Rejection};
@@ -15,39 +15,43 @@ use crate::limits::{Budget, Limited, MAX_ROW_BYTES};
 /// Follows the last row. It is a comment, unless a quote is still open, which the parser would accept.
 const SENTINEL: &str = "\n\0\n";
 
-/// Reads a table whose first line names its columns. The separator is detected in that line, because the others are
+/// Reads a table whose first line with any text names its columns. The separator is detected in that line, because the others are
 /// prose.
 pub(super) fn delimited(path: &Path, text: &Text, each: &mut EachRecord<'_>) -> Result<(), TableError> {
-    let mut header = String::new();
-    text.decoded(path)?
-        .take(MAX_ROW_BYTES)
-        .read_line(&mut header)
-        .map_err(|error| TableError::io(path, error))?;
+    let is_blank = |text: &str| text.chars().all(|one| one.is_whitespace() || matches!(one, ',' | ';'));
+    let header =
+        text.decoded(path)?.take(MAX_ROW_BYTES).lines().find(|line| !line.as_deref().is_ok_and(is_blank));
+    let header = header.transpose().map_err(|error| TableError::io(path, error))?.unwrap_or_default();
     let usual = if super::files::extension(path) == "csv" { b',' } else { b'\t' };
     let separator = [usual, b'\t', b';', b','].into_iter().find(|one| header.as_bytes().contains(one));
     let budget = Budget::record(MAX_ROW_BYTES);
     let mut reader = ReaderBuilder::new()
         .delimiter(separator.unwrap_or(usual))
+        .has_headers(false)
+        .flexible(true)
         .comment(Some(0))
         .from_reader(Limited(text.decoded(path)?.chain(SENTINEL.as_bytes()), &budget));
-    let failed = |error: csv::Error| match error.kind() {
-        ErrorKind::UnequalLengths { pos: Some(place), expected_len, len } => {
-            let reason =
-                format!("the row has {len} cells, but the header has {expected_len}; check its quotes");
-            Rejection::Content(reason).at(path, &format!("line {}", place.line()))
-        }
-        _ => TableError::file(path, error.to_string()),
-    };
-    let names = reader.headers().map_err(failed)?.clone();
+    let mut header: Option<StringRecord> = None;
     for row in reader.records() {
-        let row = row.map_err(failed)?;
+        let row = row.map_err(|error| TableError::file(path, error.to_string()))?;
         budget.renew();
-        let record =
-            Json::object(names.iter().map(str::trim).zip(row.iter().map(|cell| Json::Text(cell.into()))));
-        let line = row.position().map_or(0, csv::Position::line);
-        let read = match row.as_slice().ends_with(SENTINEL) {
-            true => Err(Rejection::Content("a quote is never closed; check the row's quotes".into())),
-            false => each(&record),
+        let (line, is_empty) =
+            (row.position().map_or(0, csv::Position::line), row.as_slice().trim().is_empty());
+        let Some(names) = &header else {
+            header = (!is_empty).then_some(row);
+            continue;
+        };
+        let read = if row.len() != names.len() && !is_empty {
+            let (found, expected) = (row.len(), names.len());
+            Err(Rejection::Content(format!(
+                "the row has {found} cells, but the header has {expected}; check its quotes"
+            )))
+        } else if row.as_slice().ends_with(SENTINEL) {
+            Err(Rejection::Content("a quote is never closed; check the row's quotes".into()))
+        } else {
+            each(&Json::object(
+                names.iter().map(str::trim).zip(row.iter().map(|cell| Json::Text(cell.into()))),
+            ))
         };
         read.map_err(|rejection| rejection.at(path, &format!("line {line}")))?;
     }

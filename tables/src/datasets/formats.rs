@@ -25,8 +25,22 @@ const DECISIVE: [&str; 14] = [
     "completion_mask",
     "assistant_masks",
 ];
-/// The parts of a prompt. A column that differs from one only in its case would be missing from it.
+/// The parts of a prompt. Of two columns that spell one in different cases, only one would be read.
 const PROMPT_PARTS: [&str; 4] = ["input", "context", "system", "history"];
+/// The other columns that decide a record's format.
+const OTHERS: [&str; 11] = [
+    "instruction",
+    "output",
+    "response",
+    "prompt",
+    "completion",
+    "chosen",
+    "rejected",
+    "system_prompt",
+    "label",
+    "kto_tag",
+    "role",
+];
 const UNDESIRABLE: &str = "undesirable answers, which are left out";
 /// The most unused columns that are remembered.
 const MOST_UNUSED: usize = 32;
@@ -55,6 +69,14 @@ pub(super) fn read(
     contents: &mut Contents,
     each: &mut Each<'_>,
 ) -> Result<(), Rejection> {
+    if json.is_blank_row() {
+        contents.empty += 1;
+        return Ok(());
+    }
+    let known =
+        [&CHATS[..], &TEXTS, &VARIABLES, &DECISIVE, &PROMPT_PARTS, &OTHERS].into_iter().flatten().copied();
+    let renamed = json.with_names(columns.iter().map(String::as_str).chain(known));
+    let json = renamed.as_ref().unwrap_or(json);
     let mut record = Record { json, used: Vec::new() };
     let (format, content) = record.content(columns).map_err(Rejection::Content)?;
     let is_wrapper = matches!(content, Content::Records(_));
@@ -169,7 +191,7 @@ impl<'a> Record<'a> {
             |value: &Json| !value.is_empty() && !matches!(value, Json::List(items) if items.is_empty());
         self.json.fields().iter().filter(|(_, value)| is_set(value)).try_for_each(|(name, _)| {
             match PROMPT_PARTS.iter().find(|part| name != *part && name.eq_ignore_ascii_case(part)) {
-                Some(part) => Err(format!("the column {name:?} would not be read; rename it to {part:?}")),
+                Some(part) => Err(format!("the column {name:?} would not be read beside {part:?}; remove one of them")),
                 None if DECISIVE.contains(&name.as_str()) => Err(format!(
                     "the column {name:?} may change what should be learned, but is not supported; remove it, name the \
                      columns to read with --column, or use TRL with the Python package"

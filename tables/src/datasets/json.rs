@@ -44,6 +44,25 @@ impl Json {
         self.fields().iter().rev().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
+    /// A copy whose fields are spelled as in `names` where they differ only in case, or `None` if nothing would change.
+    pub(super) fn with_names<'a>(&self, names: impl Iterator<Item = &'a str> + Clone) -> Option<Json> {
+        let mut renamed: Option<Vec<(String, Json)>> = None;
+        for (at, (own, _)) in self.fields().iter().enumerate() {
+            let Some(name) = names.clone().find(|name| name.eq_ignore_ascii_case(own)) else { continue };
+            if renamed.as_deref().unwrap_or(self.fields()).iter().all(|(taken, _)| taken != name) {
+                renamed.get_or_insert_with(|| self.fields().to_vec())[at].0 = name.into();
+            }
+        }
+        renamed.map(Json::Object)
+    }
+
+    /// Whether it has fields, but nothing except white space in them.
+    pub(super) fn is_blank_row(&self) -> bool {
+        let is_blank =
+            |value: &Json| value.is_empty() || matches!(value, Json::Text(text) if text.trim().is_empty());
+        !self.fields().is_empty() && self.fields().iter().all(|(_, value)| is_blank(value))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         matches!(self, Json::Null) || matches!(self, Json::Text(text) if text.is_empty())
     }

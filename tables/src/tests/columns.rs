@@ -136,3 +136,38 @@ fn a_header_may_recur_in_its_column_or_repeat_a_name() {
     let names: Vec<&str> = described.schema.columns.iter().map(|column| column.name.as_str()).collect();
     assert_eq!((described.rows, names), (30, vec!["smoker", "age", "age (column 3)"]));
 }
+
+#[test]
+fn amounts_of_money_are_read_like_their_numbers() {
+    let table = |cell: &dyn Fn(usize) -> String| {
+        lines("charges,age,label", 60, |at| format!("\"{}\",{}", cell(at), rest(at)))
+    };
+    let read = |pattern: &str| {
+        let table = table(&|at| pattern.replace('N', &(100 + 7 * at).to_string()));
+        encode(&table, &infer(&table, &private()).unwrap().0.schema).unwrap().0.features
+    };
+    for (amount, number) in [
+        ("$8N.15", "8N.15"),
+        ("£ 8,N.15", "8N.15"),
+        ("8.N,15 €", "8N.15"),
+        ("-$N.5", "-N.5"),
+        ("($N.5)", "-N.5"),
+    ] {
+        assert_eq!(read(amount), read(number), "{amount}");
+    }
+    let two_currencies = table(&|at| format!("{}{at}.5", ["$", "¥"][at % 2]));
+    assert_eq!(left_out(&infer(&two_currencies, &private()).unwrap().0), ["charges"]);
+    let ranges = table(&|at| ["$5", "$6 to $9"][at % 2].into());
+    assert_eq!(
+        infer(&ranges, &private()).unwrap().0.schema.columns[0].holds,
+        Kind::Category(words(&["$5", "$6 to $9"]))
+    );
+}
+
+#[test]
+fn amounts_can_be_classes_and_the_categories_of_an_existing_schema() {
+    let table = lines("fee,label", 40, |at| format!("${},${}", 5 + at % 2, 1 + at % 2));
+    let mut schema = infer(&table, &private()).unwrap().0.schema;
+    schema.columns[0].holds = Kind::Category(words(&["$5", "$6"]));
+    assert_eq!(encode(&table, &schema).unwrap().0.features[..4], [1.0, 0.0, 0.0, 1.0]);
+}

@@ -91,6 +91,25 @@ fn every_line_is_read_or_named_or_counted() {
 }
 
 #[test]
+fn blank_rows_and_the_case_of_headers_change_nothing() {
+    let model = Model::chatml();
+    for (name, content) in [
+        ("a.csv", "instruction,input,output\nQ,I,A\n,,\n , ,\"\"\n"),
+        ("a.csv", "INSTRUCTION,Input,OUTPUT\n   \nQ,I,A\n\t\n,,,,\n"),
+        ("a.csv", "  \n;;\ninstruction;input;output\nQ;I;A"),
+        ("a.csv", "INSTRUCTION,INPUT,OUTPUT,LABEL\nQ,I,A,TRUE\nQ,I,BAD,FALSE\n"),
+        (
+            "a.json",
+            r#"[{"Instruction": "Q", "Input": "I", "Output": "A"}, {"Instruction": null, "Output": " "}]"#,
+        ),
+    ] {
+        assert_eq!(model.learns(name, content).0, ["^user\nQ\n\nI$\n^assistant\n[[A$]]\n"], "{content}");
+    }
+    let path = model.write("a.csv", "Prompt,ANSWER\nQ,A\n,\n");
+    assert_eq!(model.read(&path, &["Prompt", "answer"], 64).unwrap().0, [ANSWERED]);
+}
+
+#[test]
 fn columns_can_be_named() {
     let model = Model::chatml();
     let path = model.write("a.csv", "q;a;text\nQ;A;T\n");
@@ -287,7 +306,7 @@ fn what_would_be_learned_wrongly_is_refused() {
     for (record, reason) in [
         (json!({ "instruction": "<image>Q", "output": "A", "images": ["a.png"] }), "\"images\" may change"),
         (json!({ "instruction": "Q", "output": "BAD", "corrected": "A" }), "\"corrected\" may change"),
-        (json!({ "instruction": "Q", "Input": "I", "output": "A" }), "rename it"),
+        (json!({ "instruction": "Q", "Input": "I", "input": "", "output": "A" }), "remove one"),
         (
             json!({ "segments": [{ "label": false, "text": "Q" }, { "label": true, "text": "A" }] }),
             "segments",
