@@ -1,7 +1,7 @@
 //! Reads the configurations and splits that a Hugging Face dataset card declares in its YAML header.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
 use serde::Deserialize;
@@ -15,8 +15,10 @@ const LIMITS: [usize; 3] = [256 << 10, 1000, 8];
 /// What a dataset card says about the files of its folder.
 #[derive(Debug, Default)]
 pub(super) struct Card {
-    /// The names of its configurations.
+    /// The names of its default configurations, or else of all.
     pub(super) configs: BTreeSet<String>,
+    /// The subfolder with the data, which is empty if the card names none.
+    pub(super) data_dir: PathBuf,
     /// Each pattern of its `data_files` with the name of its split, which is empty if it has none.
     data_files: Vec<(String, Pattern)>,
 }
@@ -34,8 +36,16 @@ enum Config {
     Name(String),
     Described {
         config_name: String,
+        default: Option<bool>,
+        data_dir: Option<PathBuf>,
         data_files: Option<OneOrMany<DataFiles>>,
     },
+}
+
+impl Config {
+    fn is_default(&self) -> bool {
+        matches!(self, Config::Described { config_name, default, .. } if config_name == "default" || *default == Some(true))
+    }
 }
 
 #[derive(Deserialize)]
@@ -81,11 +91,19 @@ impl Card {
         if counts.into_iter().zip(LIMITS).any(|(count, limit)| count > limit) {
             return Err("they have more than 256 KiB, 1,000 brackets or 8 aliases".into());
         }
-        for config in serde_norway::from_str::<Header>(&configs)?.configs.unwrap_or_default() {
-            let (name, data_files) = match config {
-                Config::Name(name) => (name, None),
-                Config::Described { config_name, data_files } => (config_name, data_files),
+        let mut configs = serde_norway::from_str::<Header>(&configs)?.configs.unwrap_or_default();
+        if configs.iter().any(Config::is_default) {
+            configs.retain(Config::is_default);
+        }
+        for config in configs {
+            let (name, data_dir, data_files) = match config {
+                Config::Name(name) => (name, None, None),
+                Config::Described { config_name, data_dir, data_files, .. } => {
+                    (config_name, data_dir, data_files)
+                }
             };
+            card.data_dir =
+                data_dir.unwrap_or_default().components().filter(|part| *part != Component::CurDir).collect();
             card.configs.insert(name);
             for entry in data_files.into_iter().flat_map(OneOrMany::into_vec) {
                 let (split, paths) = match entry {
@@ -105,7 +123,7 @@ impl Card {
         !self.data_files.is_empty()
     }
 
-    /// The name of the split that lists a file, whose path is relative to the folder. If several do, a training split
+    /// The name of the split that lists a file, whose path is relative to `data_dir`. If several do, a training split
     /// comes last, so that held-out data is never trained on.
     pub(super) fn split_of(&self, file: &Path) -> Option<&str> {
         let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };

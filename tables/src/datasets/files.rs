@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::card::Card;
+use super::hub_layout;
 use crate::error::{TableError, some};
 
 /// The extensions of files with records.
@@ -13,6 +14,8 @@ pub(super) const DELIMITED: [&str; 3] = ["csv", "tsv", "tab"];
 const BINARY: [&str; 3] = ["parquet", "arrow", "feather"];
 /// The files in which `datasets` describes a dataset.
 const METADATA: [&str; 4] = ["dataset_info.json", "dataset_infos.json", "dataset_dict.json", "state.json"];
+
+pub(super) const TRAINING_SPLITS: &str = "splits that could be trained on";
 
 /// How much of a README is read.
 const README_BYTES: u64 = 10 << 20;
@@ -45,7 +48,7 @@ impl Split {
         name.to_lowercase().rsplit(|one: char| !one.is_alphabetic()).find_map(Split::of_word)
     }
 
-    fn of_word(word: &str) -> Option<Split> {
+    pub(super) fn of_word(word: &str) -> Option<Split> {
         match word {
             "train" | "training" => Some(Split::Training),
             "validation" | "valid" | "val" | "dev" => Some(Split::Validation),
@@ -83,6 +86,22 @@ impl Files {
     #[doc(hidden)]
     pub fn among(path: &Path, all: Vec<PathBuf>) -> Result<Files, TableError> {
         let card = card_of(path, &all)?;
+        let data = path.join(&card.data_dir);
+        let (inside, outside) = all.into_iter().partition(|file| file.starts_with(&data));
+        let select = if hub_layout::is_download(path) { hub_layout::select } else { Files::of_own_folder };
+        let mut files = select(data.components().as_path(), &card, inside)?;
+        files.skipped.extend(outside);
+        files.skipped.sort();
+        match files.read.iter().any(|(_, split)| *split == Split::Training) {
+            true => Ok(files),
+            false => {
+                Err(TableError::file(path, "the folder has no training split; name the files to use instead"))
+            }
+        }
+    }
+
+    /// Unlike a download from the Hub, a user's folder may mix formats, and have texts with any name.
+    fn of_own_folder(path: &Path, card: &Card, all: Vec<PathBuf>) -> Result<Files, TableError> {
         let relative = |file: &Path| file.strip_prefix(path).unwrap_or(file).to_owned();
         let declared = |file: &Path| card.split_of(&relative(file));
         let follows_card = all.iter().any(|file| declared(file).is_some());
@@ -114,17 +133,11 @@ impl Files {
         let training = files.read.iter().filter(|(_, split)| *split == Split::Training);
         let splits: BTreeSet<String> =
             training.filter_map(|(file, _)| declared(file)).map(str::to_owned).collect();
-        refuse_several(path, "splits that could be trained on", &splits)?;
-        match files.read.iter().any(|(_, split)| *split == Split::Training) {
-            true => Ok(files),
-            false => {
-                Err(TableError::file(path, "the folder has no training split; name the files to use instead"))
-            }
-        }
+        refuse_several(path, TRAINING_SPLITS, &splits).map(|()| files)
     }
 }
 
-/// The card among `all` the files of a folder. It must not have several configurations.
+/// The card among `all` the files of a folder. Of several configurations, one must be the default.
 fn card_of(folder: &Path, all: &[PathBuf]) -> Result<Card, TableError> {
     let readme = all.iter().find(|file| file.parent() == Some(folder) && name(file) == "readme.md");
     let Some(readme) = readme else { return Ok(Card::default()) };
@@ -141,13 +154,13 @@ fn card_of(folder: &Path, all: &[PathBuf]) -> Result<Card, TableError> {
     Ok(card)
 }
 
-fn refuse_several(folder: &Path, what: &str, names: &BTreeSet<String>) -> Result<(), TableError> {
+pub(super) fn refuse_several(folder: &Path, what: &str, names: &BTreeSet<String>) -> Result<(), TableError> {
     if names.len() <= 1 {
         return Ok(());
     }
     let names: Vec<String> = names.iter().cloned().collect();
     let reason = format!(
-        "its README.md declares several {what} ({}); name the subfolder or the files of the one to use",
+        "it has several {what} ({}); name the subfolder or the files of the one to use",
         some(&names)
     );
     Err(TableError::file(folder, reason))
@@ -191,11 +204,11 @@ fn is_card(path: &Path) -> bool {
 }
 
 /// Whether a file of a dataset's folder is about the data, or is a cached result of processing it.
-fn is_description(path: &Path) -> bool {
+pub(super) fn is_description(path: &Path) -> bool {
     let name = name(path);
     let stem = name.split('.').next().unwrap_or_default();
     ["readme", "license", "licence", "citation"].contains(&stem)
         || METADATA.contains(&name.as_str())
-        || name.ends_with(".py")
+        || ["py", "png", "jpg", "jpeg", "gif", "webp"].contains(&&*extension(path))
         || (name.starts_with("cache-") && name.ends_with(".arrow"))
 }

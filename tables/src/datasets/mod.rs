@@ -1,7 +1,7 @@
 //! Reads the datasets of language models: documents, prompts with completions, and conversations.
 //!
-//! `files` selects the files of a folder, with the help of its `card`. `objects`, `columns` and `arrow` read the records
-//! of a file as `Json`, and `formats` decides what each record is.
+//! `files` selects the files of a folder, with the help of its `card` and of `hub_layout`.
+//! `objects`, `columns` and `arrow` read the records of a file as `Json`, and `formats` decides what each record is.
 
 mod arrow;
 mod arrow_size;
@@ -9,6 +9,7 @@ mod card;
 mod columns;
 mod files;
 mod formats;
+mod hub_layout;
 mod json;
 mod objects;
 

@@ -6,15 +6,15 @@ use std::io::{Seek, Write};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use reqwest::header::{CONTENT_RANGE, LOCATION, RANGE, RETRY_AFTER};
+use reqwest::header::{AsHeaderName, CONTENT_RANGE, LINK, LOCATION, RANGE, RETRY_AFTER};
 use reqwest::{Response, StatusCode, Url, redirect};
 
 use crate::terminal::output::Output;
 
 /// How often a request is repeated while it brings nothing.
 pub(super) const RETRIES: u32 = 5;
-/// The longest wait that `Retry-After` can ask for. The Hub's rate limits last five minutes.
-const LONGEST_WAIT: Duration = Duration::from_secs(300);
+/// The longest wait that the Hub can ask for. Its rate limits last five minutes.
+const LONGEST_WAIT: Duration = Duration::from_secs(301);
 const REDIRECTS: usize = 10;
 
 /// How the Hub is reached.
@@ -37,6 +37,8 @@ pub(super) enum Failure {
     Connection(String),
     #[error("{0}")]
     Answer(&'static str),
+    #[error("it has {found} bytes, but the Hub lists {listed}")]
+    Size { found: u64, listed: u64 },
     #[error(transparent)]
     Disk(#[from] std::io::Error),
 }
@@ -48,11 +50,19 @@ impl From<reqwest::Error> for Failure {
     }
 }
 
+/// A whole answer.
+#[derive(Clone)]
+pub(super) struct Page {
+    pub bytes: Vec<u8>,
+    /// The address of the next page, if the answer has several.
+    pub next: Option<Url>,
+}
+
 pub(super) struct Client {
     http: reqwest::Client,
     access: Access,
     output: Output,
-    answers: Mutex<BTreeMap<Url, Vec<u8>>>,
+    answers: Mutex<BTreeMap<Url, Page>>,
 }
 
 impl Client {
@@ -80,7 +90,7 @@ impl Client {
     }
 
     /// A whole answer of at most `limit` bytes. It is asked for once, so that a command takes all files from one commit.
-    pub(super) async fn read(&self, url: &Url, limit: usize, retries: u32) -> Result<Vec<u8>, Failure> {
+    pub(super) async fn read(&self, url: &Url, limit: usize, retries: u32) -> Result<Page, Failure> {
         let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(answer) = answers().get(url) {
             return Ok(answer.clone());
@@ -94,7 +104,7 @@ impl Client {
         }
     }
 
-    async fn read_once(&self, url: &Url, limit: usize) -> Result<Vec<u8>, Failure> {
+    async fn read_once(&self, url: &Url, limit: usize) -> Result<Page, Failure> {
         let (mut response, mut bytes) = (self.get(url, 0).await?, Vec::new());
         while let Some(chunk) = response.chunk().await? {
             bytes.extend_from_slice(&chunk);
@@ -102,7 +112,7 @@ impl Client {
                 return Err(Failure::Answer("the Hub's answer is too long"));
             }
         }
-        Ok(bytes)
+        Ok(Page { bytes, next: next_page(&response)? })
     }
 
     /// Appends what `file` still lacks.
@@ -161,7 +171,12 @@ impl Client {
                 (status, _) if status.is_success() => return Ok(response),
                 (status, Some(next)) if status.is_redirection() => url = next,
                 (status, _) => {
-                    return Err(Failure::Status(status, header(&response, RETRY_AFTER).and_then(delay)));
+                    // Every answer has this header, not only a refusal.
+                    let reset =
+                        header(&response, "ratelimit").filter(|_| status == StatusCode::TOO_MANY_REQUESTS);
+                    let asked =
+                        reset.and_then(until_reset).or(header(&response, RETRY_AFTER).and_then(delay));
+                    return Err(Failure::Status(status, asked));
                 }
             }
         }
@@ -184,8 +199,25 @@ impl Client {
     }
 }
 
-fn header(response: &Response, name: reqwest::header::HeaderName) -> Option<&str> {
+fn header(response: &Response, name: impl AsHeaderName) -> Option<&str> {
     response.headers().get(name)?.to_str().ok()
+}
+
+/// The target of a header such as `Link: <URL>; rel="next"` (RFC 8288).
+fn next_page(response: &Response) -> Result<Option<Url>, Failure> {
+    let headers = response.headers().get_all(LINK).iter().filter_map(|value| value.to_str().ok());
+    let mut links = headers.flat_map(|value| value.split('<')).filter_map(|link| link.split_once('>'));
+    let next = links.find(|(_, parameters)| parameters.replace(['"', ' '], "").contains("rel=next"));
+    next.map(|(target, _)| response.url().join(target))
+        .transpose()
+        .map_err(|_| Failure::Answer("its next page has no address"))
+}
+
+/// The wait that a header such as `RateLimit: "api";r=0;t=55` asks for, rounded up.
+fn until_reset(text: &str) -> Option<Duration> {
+    let seconds: u32 =
+        text.replace(' ', "").split([';', ',']).find_map(|part| part.strip_prefix("t=")?.parse().ok())?;
+    Some(Duration::from_secs(u64::from(seconds) + 1))
 }
 
 /// The value of `Retry-After`, which is a number of seconds or a date.

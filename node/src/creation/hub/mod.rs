@@ -1,6 +1,7 @@
 //! Downloads models and datasets by name from the Hugging Face Hub, into the cache that Python's libraries use too.
 
 mod client;
+mod listing;
 mod name;
 mod snapshot;
 
@@ -142,20 +143,16 @@ impl Connection {
                 huggingface::is_exported(file) && !file.starts_with("model") && !file.starts_with("adapter_")
             }
         };
-        for file in names.iter().filter(is_setting) {
-            snapshot.fetch(file).await?;
-        }
+        snapshot.fetch(&names.iter().filter(is_setting).map(String::as_str).collect::<Vec<_>>()).await?;
         if files == Files::All {
             // Refuse an unsupported model before the long download.
             huggingface::read_shape(&folder)?;
             let mut weights = vec!["model.safetensors".to_owned()];
             if !has(&weights[0]) && has(INDEX) {
-                snapshot.fetch(INDEX).await?;
+                snapshot.fetch(&[INDEX]).await?;
                 weights = huggingface::listed_weights(&folder.join(INDEX))?.into_iter().collect();
             }
-            for file in weights {
-                snapshot.fetch(&file).await?;
-            }
+            snapshot.fetch(&weights.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         }
         snapshot.keep().map(|()| folder)
     }
@@ -176,7 +173,7 @@ impl Connection {
         }
         if files != [name.path] {
             if let Some(card) = files.iter().find(|file| folder.join(file) == path.join("README.md")) {
-                snapshot.fetch(card).await?;
+                snapshot.fetch(&[card]).await?;
             }
             let all = files.iter().map(|file| folder.join(file)).collect();
             let selected = datasets::Files::among(&path, all).map_err(|error| {
@@ -185,11 +182,15 @@ impl Connection {
             })?;
             let read: std::collections::BTreeSet<PathBuf> =
                 selected.read.into_iter().map(|(file, _)| file).collect();
-            files.retain(|file| read.contains(&folder.join(file)));
+            let skipped = files.extract_if(.., |file| !read.contains(&folder.join(file)));
+            let skipped: Vec<&str> = skipped.filter(|file| !file.ends_with("README.md")).collect();
+            if let Some(first) = skipped.chunks(5).next() {
+                let (count, names) = (skipped.len(), first.join(", "));
+                self.output
+                    .note(&format!("note: other files of {name} are not used ({count}), such as {names}"));
+            }
         }
-        for file in files {
-            snapshot.fetch(file).await?;
-        }
+        snapshot.fetch(&files).await?;
         snapshot.keep().map(|()| (path, name.pinned(snapshot.commit())))
     }
 }

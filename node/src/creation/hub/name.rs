@@ -16,9 +16,18 @@ pub(crate) struct Name<'a> {
     pub path: &'a str,
 }
 
-/// Whether a name stays within its folder when it is used as a path.
+/// Whether a name stays within its folder when it is used as a path on Linux or macOS.
 pub(super) fn is_relative(path: &str) -> bool {
-    path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains(['\\', ':', '\0']))
+    path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'))
+}
+
+/// Splits `REVISION[/PATH]`. The Hub's own branches, `refs/convert/NAME` and `refs/pr/NUMBER`, have slashes too.
+fn split_revision(text: &str) -> (&str, &str) {
+    let slashes = if text.starts_with("refs/convert/") || text.starts_with("refs/pr/") { 2 } else { 0 };
+    match text.match_indices('/').nth(slashes).map_or((text, ""), |(at, _)| (&text[..at], &text[at + 1..])) {
+        ("~parquet" | "refs%2Fconvert%2Fparquet", path) => ("refs/convert/parquet", path),
+        parts => parts,
+    }
 }
 
 impl<'a> Name<'a> {
@@ -43,14 +52,16 @@ impl<'a> Name<'a> {
     }
 
     fn parse(text: &'a str) -> Option<Name<'a>> {
-        let mut parts = text.splitn(3, '/');
-        let (owner, rest, path) = (parts.next()?, parts.next()?, parts.next().unwrap_or_default());
-        let (repository, revision) = rest.split_once('@').unwrap_or((rest, "main"));
+        let (owner, rest) = text.split_once('/')?;
+        let (repository, rest) = rest.split_at(rest.find(['@', '/']).unwrap_or(rest.len()));
+        let (revision, path) =
+            rest.strip_prefix('@').map_or(("main", rest.trim_start_matches('/')), split_revision);
         let is_word = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && part.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
         };
-        let is_valid = [owner, repository, revision].into_iter().all(is_word) && is_relative(text);
+        let is_valid =
+            [owner, repository].into_iter().chain(revision.split('/')).all(is_word) && is_relative(text);
         is_valid.then_some(Name { is_dataset: false, owner, repository, revision, path })
     }
 

@@ -1,30 +1,16 @@
 //! One commit of a repository in the cache, which has the layout of `huggingface_hub`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use reqwest::StatusCode;
-use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Failure, RETRIES};
+use super::listing::{Entry, Listing};
 use super::name::{Name, is_relative};
 use crate::error::CommandError;
-use crate::terminal::output::Output;
-
-/// The most bytes of a repository's description, which lists up to 100,000 files.
-const LISTING_BYTES: usize = 64 << 20;
-
-/// What the Hub says about a revision.
-#[derive(Deserialize, Serialize)]
-struct Listing {
-    sha: String,
-    siblings: Vec<Sibling>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Sibling {
-    rfilename: String,
-}
+use crate::terminal::output::{Output, bytes};
 
 pub(super) struct Snapshot<'a> {
     name: Name<'a>,
@@ -45,7 +31,7 @@ impl<'a> Snapshot<'a> {
         output: Output,
     ) -> Result<Snapshot<'a>, CommandError> {
         let root = cache.join(format!("{}--{}--{}", name.kind(), name.owner, name.repository));
-        let known = cached(&root, name);
+        let known = Listing::cached(&root, name);
         let Some(hub) = client else {
             let reason =
                 format!("{name} is not a folder and not in {}, and HF_HUB_OFFLINE is set", cache.display());
@@ -57,7 +43,10 @@ impl<'a> Snapshot<'a> {
                 output,
             });
         };
-        let listing = match (ask(hub, name, if known.is_some() { 0 } else { RETRIES }).await, known) {
+        let listing = match (
+            Listing::ask(hub, &root, name, if known.is_some() { 0 } else { RETRIES }).await,
+            known,
+        ) {
             (Ok(listing), _) => listing,
             (Err(failure), Some(known)) => {
                 output.note(&format!(
@@ -90,104 +79,163 @@ impl<'a> Snapshot<'a> {
 
     /// The paths of all its files.
     pub(super) fn files(&self) -> impl Iterator<Item = &str> {
-        self.listing.siblings.iter().map(|file| file.rfilename.as_str()).filter(|file| is_relative(file))
+        self.listing.files.iter().map(|file| file.path.as_str()).filter(|file| is_relative(file))
     }
 
-    /// Downloads a file unless the cache has it. An interrupted download continues.
-    pub(super) async fn fetch(&self, file: &str) -> Result<(), CommandError> {
-        let name = self.name;
-        match self.client {
-            _ if self.folder().join(file).exists() => Ok(()),
-            None => Err(CommandError::Failed(format!(
-                "{file} of {name} is not in the cache, and HF_HUB_OFFLINE is set"
-            ))),
-            Some(client) => self.download(client, file).await.map_err(|failure| {
+    /// Downloads those of these files that the cache lacks, if the disk has room for all. An interrupted download continues.
+    pub(super) async fn fetch(&self, files: &[&str]) -> Result<(), CommandError> {
+        let (name, missing) = (self.name, self.missing(files)?);
+        let Some(first) = missing.first() else { return Ok(()) };
+        let client = self.client.ok_or_else(|| {
+            CommandError::Failed(format!(
+                "{} of {name} is not in the cache, and HF_HUB_OFFLINE is set",
+                first.path
+            ))
+        })?;
+        self.check_room(&missing)?;
+        for file in missing {
+            self.download(client, file).await.map_err(|failure| {
                 let remedy = match failure {
                     Failure::Status(status, _) if is_denied(status) => {
                         "If it is gated, accept its terms and set HF_TOKEN"
                     }
                     _ => "The same command continues the download",
                 };
-                CommandError::Failed(format!("cannot download {file} of {name}: {failure}. {remedy}"))
-            }),
+                CommandError::Failed(format!("cannot download {} of {name}: {failure}. {remedy}", file.path))
+            })?;
         }
+        Ok(())
     }
 
-    async fn download(&self, client: &Client, file: &str) -> Result<(), Failure> {
+    /// Whether a file has data or weights, as opposed to settings.
+    fn is_bulk(&self, file: &Entry) -> bool {
+        if self.name.is_dataset { !file.path.ends_with("README.md") } else { super::is_weights(&file.path) }
+    }
+
+    /// Those of these files that the snapshot's folder lacks. Settings that it has may have been edited on purpose.
+    fn missing(&self, files: &[&str]) -> Result<Vec<&Entry>, CommandError> {
+        let entries: BTreeMap<&str, &Entry> =
+            self.listing.files.iter().map(|file| (&*file.path, file)).collect();
+        let mut missing = Vec::new();
+        for name in files {
+            let failed = |reason: &str| CommandError::Failed(format!("{name} of {}: {reason}", self.name));
+            let (file, path) = (
+                *entries.get(name).ok_or_else(|| failed("there is no such file"))?,
+                self.folder().join(name),
+            );
+            if cfg!(windows) && name.contains([':', '\\']) {
+                return Err(failed(
+                    "Windows cannot store this name; download the files yourself, and rename it",
+                ));
+            }
+            match (file_size(&path), file.size) {
+                (None, _) => missing.push(file),
+                (Some(found), Some(listed)) if found != listed && self.is_bulk(file) => {
+                    let reason = Failure::Size { found, listed };
+                    return Err(failed(&format!("{reason}; delete {} to download it again", path.display())));
+                }
+                _ => {}
+            }
+        }
+        Ok(missing)
+    }
+
+    /// States the size of a download, and refuses it if the disk is too small.
+    fn check_room(&self, files: &[&Entry]) -> Result<(), CommandError> {
+        let left = |file: &&Entry| {
+            let stored = self.blob(file).iter().find_map(|path| file_size(path));
+            file.size.unwrap_or_default().saturating_sub(stored.unwrap_or_default())
+        };
+        let (name, root, total) =
+            (self.name, self.root.display(), files.iter().map(left).fold(0, u64::saturating_add));
+        let free =
+            self.root.ancestors().find_map(|folder| driftless_platform::machine::free_disk(folder).ok());
+        if let Some(free) = free.filter(|free| *free < total) {
+            let part = if name.is_dataset {
+                format!(", or name a part as hf://datasets/{name}/PATH")
+            } else {
+                String::new()
+            };
+            return Err(CommandError::Failed(format!(
+                "{name} needs {} in {root}, but {} are free; set HF_HUB_CACHE to a folder on a larger disk{part}",
+                bytes(total),
+                bytes(free)
+            )));
+        }
+        if total > 0 && files.iter().any(|file| self.is_bulk(file)) {
+            self.output.note(&format!("downloading {} of {name} to {root}", bytes(total)));
+        }
+        Ok(())
+    }
+
+    /// Where a file's content is kept for all commits, and where it is while it is incomplete.
+    fn blob(&self, file: &Entry) -> [PathBuf; 2] {
+        let of_commit = || blake3::hash(format!("{}/{}", self.commit(), file.path).as_bytes()).to_string();
+        let key = file.etag.clone().unwrap_or_else(of_commit);
+        // Python does not take our lock, so an incomplete file is not shared with it.
+        ["", ".driftless.incomplete"].map(|ending| self.root.join("blobs").join(format!("{key}{ending}")))
+    }
+
+    async fn download(&self, client: &Client, file: &Entry) -> Result<(), Failure> {
         let Name { is_dataset, owner, repository, .. } = self.name;
-        let (path, key) =
-            (self.folder().join(file), blake3::hash(format!("{}/{file}", self.commit()).as_bytes()));
-        let partial = self.root.join("blobs").join(format!("{key}.incomplete"));
-        [&path, &partial].into_iter().filter_map(|file| file.parent()).try_for_each(fs::create_dir_all)?;
+        let (path, [blob, partial]) = (self.folder().join(&file.path), self.blob(file));
+        [&path, &blob].into_iter().filter_map(|file| file.parent()).try_for_each(fs::create_dir_all)?;
         // Another process may be downloading the same file.
         let lock = File::create(self.root.join("driftless.lock"))?;
         lock.lock()?;
         if path.exists() {
             return Ok(());
         }
-        if is_dataset || super::is_weights(file) {
-            self.output.note(&format!("downloading {file} of {} to {}", self.name, self.root.display()));
+        if file.size.is_none() || file_size(&blob) != file.size {
+            if self.is_bulk(file) {
+                self.output.note(&format!("downloading {}", file.path));
+            }
+            let start = is_dataset.then_some("datasets").into_iter().chain([
+                owner,
+                repository,
+                "resolve",
+                self.commit(),
+            ]);
+            let mut into = File::options().write(true).create(true).truncate(false).open(&partial)?;
+            client.download(&client.url(start.chain(file.path.split('/'))), &mut into).await?;
+            let found = into.metadata()?.len();
+            if let Some(listed) = file.size.filter(|listed| *listed != found) {
+                // It may be a proxy's error page, which must not become the start of the file.
+                into.set_len(0)?;
+                return Err(Failure::Size { found, listed });
+            }
+            into.sync_all()?;
+            drop(into);
+            fs::rename(partial, &blob)?;
         }
-        let start =
-            is_dataset.then_some("datasets").into_iter().chain([owner, repository, "resolve", self.commit()]);
-        let mut into = File::options().write(true).create(true).truncate(false).open(&partial)?;
-        client.download(&client.url(start.chain(file.split('/'))), &mut into).await?;
-        into.sync_all()?;
-        drop(into);
-        Ok(fs::rename(partial, path)?)
+        Ok(link(&blob, &path, 2 + file.path.matches('/').count())?)
     }
 
     /// Remembers the revision's commit and its files, for offline use.
     pub(super) fn keep(&self) -> Result<(), CommandError> {
-        if cached(&self.root, self.name).is_some_and(|known| known.sha == self.listing.sha) {
-            return Ok(());
-        }
-        let write = |path: PathBuf, bytes: &[u8]| {
-            let written =
-                path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, bytes));
-            written.map_err(|source| CommandError::File { path, source })
-        };
-        write(
-            listing_path(&self.root, self.commit()),
-            &serde_json::to_vec(&self.listing).unwrap_or_default(),
-        )?;
-        match self.name.revision == self.commit() {
-            true => Ok(()),
-            false => write(self.root.join("refs").join(self.name.revision), self.commit().as_bytes()),
-        }
+        self.listing.save(&self.root, self.name)
     }
+}
+
+fn file_size(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().map(|file| file.len())
 }
 
 fn is_denied(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
 }
 
-fn is_commit(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|digit| digit.is_ascii_hexdigit())
-}
-
-async fn ask(client: &Client, name: Name<'_>, retries: u32) -> Result<Listing, Failure> {
-    let url = client.url(["api", name.kind(), name.owner, name.repository, "revision", name.revision]);
-    let listing = serde_json::from_slice::<Listing>(&client.read(&url, LISTING_BYTES, retries).await?).ok();
-    listing
-        .filter(|listing| is_commit(&listing.sha))
-        .ok_or(Failure::Answer("its answer is not a list of files"))
-}
-
-fn listing_path(root: &Path, commit: &str) -> PathBuf {
-    root.join("driftless").join(format!("{commit}.json"))
-}
-
-/// What the cache knows of a revision. Python saves no list of files. A model that lacks some is refused when it is read, but a
-/// dataset would silently be smaller.
-fn cached(root: &Path, name: Name<'_>) -> Option<Listing> {
-    let sha = fs::read_to_string(root.join("refs").join(name.revision)).unwrap_or(name.revision.into());
-    let sha = Some(sha.trim().to_owned()).filter(|sha| is_commit(sha))?;
-    let saved = fs::read(listing_path(root, &sha)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    let folder = root.join("snapshots").join(&sha);
-    if saved.is_some() || name.is_dataset || !folder.join("config.json").exists() {
-        return saved;
+/// Gives a blob its name in a snapshot. `depth` counts the folders from the repository's down to that name.
+#[cfg_attr(windows, expect(unused_variables, reason = "symbolic links need a privilege there"))]
+fn link(blob: &Path, path: &Path, depth: usize) -> std::io::Result<()> {
+    // A link may be left whose blob was deleted.
+    let _ = fs::remove_file(path);
+    #[cfg(unix)]
+    {
+        let target = Path::new(&"../".repeat(depth)).join("blobs").join(blob.file_name().unwrap_or_default());
+        if std::os::unix::fs::symlink(target, path).is_ok() {
+            return Ok(());
+        }
     }
-    let names = fs::read_dir(folder).ok()?.flatten().filter_map(|file| file.file_name().into_string().ok());
-    Some(Listing { sha, siblings: names.map(|rfilename| Sibling { rfilename }).collect() })
+    fs::hard_link(blob, path).or_else(|_| fs::rename(blob, path))
 }

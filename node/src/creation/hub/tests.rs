@@ -12,7 +12,7 @@ const CONFIG: &str =
 const WEIGHTS: &str = "0123456789abcdef";
 const CARD: &str = "---\nconfigs:\n- config_name: a\n- config_name: b\n---";
 /// The repositories of the mock, each with its files.
-const REPOSITORIES: [(&str, &[(&str, &str)]); 6] = [
+const REPOSITORIES: [(&str, &[(&str, &str)]); 8] = [
     ("owner/tiny", &[("model.safetensors", WEIGHTS), ("config.json", CONFIG), ("onnx/model.onnx", "other")]),
     ("owner/gguf", &[("tiny.Q4_K_M.gguf", WEIGHTS)]),
     ("owner/awq", &[("model.safetensors", WEIGHTS), ("config.json", r#"{"quantization_config": {}}"#)]),
@@ -30,17 +30,34 @@ const REPOSITORIES: [(&str, &[(&str, &str)]); 6] = [
         &[("data/train.jsonl", "{}"), ("data/test.jsonl", "{}"), ("../escape.jsonl", "{}")],
     ),
     ("datasets/owner/two", &[("README.md", CARD), ("a/train.jsonl", "{}"), ("b/train.jsonl", "{}")]),
+    ("datasets/owner/huge", &[("a.txt", "small"), ("b.txt", "an exabyte")]),
+    ("datasets/owner/short", &[("a.txt", "a page of a proxy")]),
 ];
 
-fn body_of(path: &str) -> Option<String> {
+/// The body and the headers of an answer. The Parquet branch has another commit with the same files, and a page lists one file.
+fn body_of(url: &reqwest::Url) -> Option<(String, String)> {
+    let path = url.path().replace("decade", "c0ffee");
     REPOSITORIES.iter().find_map(|(name, files)| {
-        let kind = if name.starts_with("datasets/") { "" } else { "models/" };
-        if ["main", "v1"].iter().any(|revision| path == format!("/api/{kind}{name}/revision/{revision}")) {
-            let siblings: Vec<_> = files.iter().map(|(file, _)| json!({ "rfilename": file })).collect();
-            return Some(json!({ "sha": "c0ffee", "siblings": siblings }).to_string());
+        let api = format!("/api/{}{name}", if name.starts_with("datasets/") { "" } else { "models/" });
+        let revisions = [("main", "c0ffee"), ("v1", "c0ffee"), ("refs%2Fconvert%2Fparquet", "decade")];
+        if let Some((_, sha)) = revisions.iter().find(|(revision, _)| path == format!("{api}/revision/{revision}")) {
+            return Some((json!({ "sha": sha, "siblings": [] }).to_string(), String::new()));
+        }
+        if path == format!("{api}/tree/c0ffee") {
+            let at: usize = url.query().unwrap().parse().unwrap_or(0);
+            let (file, body) = files[at];
+            let size = match body {
+                "an exabyte" => 1_000_000_000_000_000_000,
+                "a page of a proxy" => 100,
+                body => body.len() as u64,
+            };
+            let oid = blake3::hash(body.as_bytes()).to_string();
+            let page = json!([{ "type": "directory", "path": "d" }, { "type": "file", "path": file, "size": size, "oid": oid }]);
+            let next = files.get(at + 1).map(|_| format!("link: <?0>; rel=\"first\", <?{}>; rel=\"next\"\r\n", at + 1));
+            return Some((page.to_string(), next.unwrap_or_default()));
         }
         let file = files.iter().find(|(file, _)| path == format!("/{name}/resolve/c0ffee/{file}"));
-        file.map(|(_, body)| (*body).into())
+        file.map(|(_, body)| ((*body).into(), String::new()))
     })
 }
 
@@ -104,7 +121,7 @@ async fn answer(stream: TcpStream, log: Arc<Mutex<Log>>) {
     log.lock().unwrap().requests.push(head);
     let is_served = is_store && url.query().is_some();
     let fault = if is_served { log.lock().unwrap().faults.pop_front() } else { None };
-    let (status, header, body) = match (body_of(path), fault) {
+    let (status, header, body) = match (body_of(&url), fault) {
         (None, _) => (404, String::new(), String::new()),
         _ if is_weights(path) && !is_store => {
             (302, format!("location: http://store.invalid{path}\r\n"), String::new())
@@ -113,8 +130,9 @@ async fn answer(stream: TcpStream, log: Arc<Mutex<Log>>) {
         (_, Some(code @ ("503" | "429"))) => {
             (code.parse().unwrap(), "retry-after: 0\r\n".into(), String::new())
         }
-        (Some(body), _) if from == 0 || fault == Some("whole") => (200, String::new(), body),
-        (Some(body), _) => (206, format!("content-range: bytes {from}-15/16\r\n"), body[from..].into()),
+        (_, Some("limit")) => (429, "ratelimit: \"resolvers\";r=0;t=0\r\n".into(), String::new()),
+        (Some((body, header)), _) if from == 0 || fault == Some("whole") => (200, header, body),
+        (Some((body, _)), _) => (206, format!("content-range: bytes {from}-15/16\r\n"), body[from..].into()),
     };
     let sent = if matches!(fault, Some("cut" | "stall")) { &body[..4] } else { &body };
     let answer = format!(
@@ -215,6 +233,64 @@ async fn a_dataset_is_pinned_and_only_what_is_read_is_downloaded() {
     let offline = Connection { client: None, ..hub };
     assert_eq!(offline.dataset(dataset("hf://datasets/owner/chats@c0ffee")).await.unwrap().0, folder);
     assert!(offline.dataset(dataset("hf://datasets/owner/chats/data/test.jsonl")).await.is_err());
+}
+
+#[tokio::test]
+async fn a_rate_limit_is_waited_out() {
+    let (mock, began) = (Mock::start().await, std::time::Instant::now());
+    mock.log.lock().unwrap().faults.push_back("limit");
+    mock.connection(PATIENT).model(model("owner/tiny"), Files::All).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(1));
+}
+
+#[tokio::test]
+async fn another_commit_takes_its_unchanged_files_from_the_cache() {
+    let mock = Mock::start().await;
+    let hub = mock.connection(PATIENT);
+    hub.dataset(dataset("owner/chats")).await.unwrap();
+    assert!(mock.requested().contains("resolve"));
+    for branch in ["refs/convert/parquet", "~parquet"] {
+        let (folder, pinned) =
+            hub.dataset(dataset(&format!("hf://datasets/owner/chats@{branch}/data"))).await.unwrap();
+        assert_eq!(pinned, "hf://datasets/owner/chats@decade/data");
+        assert_eq!(std::fs::read_to_string(folder.join("train.jsonl")).unwrap(), "{}");
+    }
+    assert!(!mock.requested().contains("resolve"));
+}
+
+#[tokio::test]
+async fn sizes_are_checked_before_and_after_a_download() {
+    let mock = Mock::start().await;
+    let hub = mock.connection(PATIENT);
+    let refusal = async |name| hub.dataset(dataset(name)).await.unwrap_err().to_string();
+    assert!(
+        refusal("owner/huge").await.contains("needs 1000000 TB") && !mock.requested().contains("resolve")
+    );
+    for _ in 0..2 {
+        assert!(refusal("owner/short").await.contains("it has 17 bytes, but the Hub lists 100"));
+    }
+    let file = hub.dataset(dataset("owner/chats")).await.unwrap().0.join("data/train.jsonl");
+    std::fs::write(&file, "{").unwrap();
+    assert!(refusal("owner/chats").await.contains(&format!("delete {}", file.display())));
+    std::fs::remove_file(&file).unwrap();
+    hub.dataset(dataset("owner/chats")).await.unwrap();
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "{}");
+}
+
+#[tokio::test]
+async fn the_listing_of_an_earlier_release_serves_offline_and_is_replaced_online() {
+    let mock = Mock::start().await;
+    let (hub, root) = (mock.connection(PATIENT), mock.home.path().join("datasets--owner--two"));
+    hub.dataset(dataset("hf://datasets/owner/two/a")).await.unwrap();
+    std::fs::write(
+        root.join("driftless/c0ffee.json"),
+        r#"{"sha":"c0ffee","siblings":[{"rfilename":"a/train.jsonl"}]}"#,
+    )
+    .unwrap();
+    let offline = Connection { client: None, ..mock.connection(PATIENT) };
+    for (connection, part) in [(&offline, "a"), (&hub, "b"), (&offline, "b")] {
+        connection.dataset(dataset(&format!("hf://datasets/owner/two/{part}"))).await.unwrap();
+    }
 }
 
 #[test]
