@@ -237,6 +237,15 @@ def consortia() -> Failures:
     yield from run("python3", ROOT / "python/benchmarks/consortia.py")
 
 
+def hub_layouts() -> Failures:
+    install("datasets==5.2.0")
+    yield from run("python3", ROOT / "tests/hub_layouts.py")
+
+
+def congestion() -> Failures:
+    yield from run("cargo test --release -p driftless-network --lib congestion -- --ignored --nocapture", folder=ROOT)
+
+
 def python_examples() -> Failures:
     install("apollo-torch==1.0.3", "torchao==0.18.0", "trl==1.20.0")
     yield from run("pytest -m long", folder=ROOT)
@@ -307,6 +316,8 @@ PARTS = {
     "crowd": Part("24 processes with an encoded mean", lambda: run("driftless-measure crowd"), "root ip tc"),
     "stalls": Part("a member that does not deliver", lambda: run("driftless-measure stalls"), "root ip tc nft"),
     "links": Part("loss, delay, outages and a shared link", lambda: run("driftless-measure links"), "root ip nft"),
+    "congestion": Part("72 simulated links, beside TCP and after a longer route", congestion),
+    "hub-layouts": Part("the same files of a dataset as `datasets` takes", hub_layouts),
     "limits": Part("a member's bandwidth, CPU and disk", lambda: run("driftless-measure limits"), "root ip"),
     "python": Part("the slower Python examples", python_examples),
     "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),

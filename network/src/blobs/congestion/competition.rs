@@ -1,44 +1,45 @@
 //! The competitive mode. A loss-based flow fills the queue, and a flow that follows the delay would give way until it has
 //! nothing left.
 //!
-//! A connection that has not seen an empty queue for a while lowers its window for a moment, as BBR's ProbeRTT does. That also
-//! renews its base round trip. If most of the queue stays, it is somebody else's. The node's transfers then together keep at least
-//! a fraction of the window that one CUBIC flow (RFC 9438) would have with their losses.
+//! A connection that has not seen an empty queue for a while lowers its window for a moment, as BBR's ProbeRTT does. If most
+//! of the queue stays, it is somebody else's. The node's transfers then together keep at least a fraction of the window that one
+//! CUBIC flow would have with their losses. If the next probe finds the same delay again, the route has become longer instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::{BETA, JITTER, LEAST_WINDOW};
+use super::cubic::{BETA, Cubic};
+use super::{JITTER, LEAST_WINDOW};
 
 /// The seconds between two probes.
 const PERIOD: u64 = 5;
+/// A connection that has not filled its window for more seconds is idle.
+const IDLE: u64 = 3;
 /// The shortest probe.
 const PROBE: Duration = Duration::from_millis(200);
-/// A queue is somebody else's if a probe leaves this share of it, and this many seconds.
+/// A queue is somebody else's if a probe leaves this share of it.
 const STAYS: f64 = 0.6;
-const LEAST_QUEUE: f64 = 0.045;
-/// The time for which QUIC delays the acknowledgement of a single packet.
-const ACK_DELAY: f64 = 0.025;
+/// A probe says nothing about a queue of fewer seconds.
+const LEAST_QUEUE: f64 = 0.012;
+/// The seconds of queue that a probe must leave if the node has several transfers, which keep a queue of their own.
+const OWN_QUEUE: f64 = 0.045;
+/// A queue of this many seconds calls for a probe, even if it was empty a moment ago.
+const CHANGED: f64 = 0.08;
+/// If two probes in a row find the same round trip within these seconds, it is the route's. A loss-based flow's queue varies.
+const STEADY: f64 = 0.003;
 /// The fraction of CUBIC's window that a node takes. A smaller flow also sees fewer losses, so its share of the link is larger
 /// than this.
 const FRACTION: f64 = 0.6;
-
-/// CUBIC's window as a function of the time since the last loss, in packets.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Cubic {
-    pub since: Instant,
-    /// The window before that loss.
-    pub peak: f64,
-}
-
-impl Cubic {
-    pub(super) fn window(&self, now: Instant, rtt: f64) -> f64 {
-        const C: f64 = 0.4;
-        let seconds = now.saturating_duration_since(self.since).as_secs_f64();
-        let cubic = C * (seconds - (self.peak * (1.0 - BETA) / C).cbrt()).powi(3) + self.peak;
-        cubic.max(BETA * self.peak + 3.0 * (1.0 - BETA) / (1.0 + BETA) * seconds / rtt)
-    }
-}
+/// In a queue of more seconds, a probe lasts so long that it often coincides with a loss of the other flow.
+const LONG_QUEUE: f64 = 0.15;
+/// A node with this share of the link has no need to compete.
+const MOST_SHARE: f64 = 0.35;
+/// In a long queue, CUBIC would need minutes to catch up with an older flow. So a probe that finds less than this share of the
+/// link raises the window towards it, by at most `MOST_GAIN`. Frequent losses, as among many flows, outweigh that.
+const LEAST_SHARE: f64 = 0.25;
+const MOST_GAIN: f64 = 4.0;
+/// The time for which QUIC delays the acknowledgement of a single packet.
+const ACK_DELAY: f64 = 0.025;
 
 /// What the transfers of one node have in common.
 #[derive(Debug)]
@@ -53,8 +54,8 @@ struct State {
     second: u64,
     /// The connections that filled their windows in this second, and in the one before.
     busy: [u32; 2],
-    /// The window of those that compete, and when one last asked for it.
-    cubic: Option<(Cubic, Instant)>,
+    /// The window of those that compete.
+    cubic: Option<Cubic>,
 }
 
 impl Transfers {
@@ -88,13 +89,18 @@ impl Transfers {
         state.busy[0].max(state.busy[1])
     }
 
+    /// Raises CUBIC's window by this factor.
+    fn catch_up(&self, now: Instant, rtt: f64, factor: f64) {
+        if let Some(cubic) = self.lock().cubic.as_mut().filter(|_| factor > 1.0) {
+            cubic.scale(now, rtt, factor);
+        }
+    }
+
     /// CUBIC's window. It starts from `current` if no connection has competed lately.
     fn cubic(&self, now: Instant, rtt: f64, current: f64) -> f64 {
         let mut state = self.lock();
-        let recent = state.cubic.filter(|(_, used)| now < *used + Duration::from_secs(3 * PERIOD));
-        let cubic = recent.map_or(Cubic { since: now, peak: current / BETA }, |(cubic, _)| cubic);
-        state.cubic = Some((cubic, now));
-        cubic.window(now, rtt)
+        state.cubic.take_if(|cubic| now >= cubic.used + Duration::from_secs(3 * PERIOD));
+        state.cubic.get_or_insert(Cubic::after_loss(now, current / BETA)).advance(now, rtt)
     }
 }
 
@@ -103,7 +109,6 @@ impl Transfers {
 pub(super) struct Sample {
     pub now: Instant,
     pub sent: Instant,
-    pub base: f64,
     pub rtt: f64,
     pub window: f64,
     /// Whether the window limits the connection.
@@ -123,7 +128,11 @@ struct Probe {
     began: Instant,
     ended: Option<Instant>,
     window: f64,
-    /// The queueing delay before it, and the lowest since.
+    /// The fraction that it takes off the window.
+    cut: f64,
+    /// The base round trip when it began.
+    base: f64,
+    /// The round trip before it, and the lowest since.
     before: f64,
     lowest: f64,
 }
@@ -132,7 +141,17 @@ struct Probe {
 #[derive(Debug, Clone)]
 pub(super) struct Competition {
     transfers: Arc<Transfers>,
-    share: Share,
+    pub share: Share,
+    /// The round trip without a queue.
+    pub base: f64,
+    /// The lowest round trip of the last probe, and the share of the link that it found.
+    last_lowest: f64,
+    last_share: f64,
+    /// That round trip, if the probe did not lower it.
+    last_flat: Option<f64>,
+    had_long_queue: bool,
+    /// Whether the last probe that could tell left most of the delay.
+    has_stayed: bool,
     /// The last second in which it was counted as busy.
     counted: Option<u64>,
     period: u64,
@@ -150,6 +169,12 @@ impl Competition {
         Competition {
             transfers,
             share,
+            base: f64::INFINITY,
+            last_lowest: 0.0,
+            last_share: 1.0,
+            last_flat: None,
+            had_long_queue: false,
+            has_stayed: false,
             counted: None,
             period,
             was_empty: false,
@@ -161,29 +186,47 @@ impl Competition {
 
     /// The window that applies in place of the one that follows the delay.
     pub(super) fn adjust(&self, window: f64) -> f64 {
-        self.probe
-            .filter(|probe| probe.ended.is_none())
-            .map_or(window.max(self.share.floor), |probe| probe.window)
+        self.probe.filter(|probe| probe.ended.is_none()).map_or(window, |probe| probe.window)
     }
 
     /// Returns `None` for a packet of a probe.
     pub(super) fn observe(&mut self, sample: Sample) -> Option<Share> {
-        let Sample { now, base, rtt, window, is_full, .. } = sample;
-        let (second, queue) = (self.transfers.second(now), rtt - base);
+        let Sample { now, rtt, window, is_full, .. } = sample;
+        self.base = self.base.min(rtt);
+        let (second, queue) = (self.transfers.second(now), rtt - self.base);
+        let was_idle = self.counted.is_none_or(|counted| second > counted + IDLE);
         if is_full && self.counted.replace(second) != Some(second) {
             self.share.transfers = self.transfers.count(second).into();
+        }
+        if was_idle && (!is_full || self.share.transfers > 1.0) {
+            // It would probe out of step with the node's other transfers, and take their queue for somebody else's.
+            (self.period, self.probe) = (second / PERIOD, None);
         }
         if self.is_probing(sample) {
             return None;
         }
         self.was_empty |= queue < JITTER / 2.0 && !is_full;
+        self.was_empty &= queue < CHANGED;
         self.competes &= queue >= JITTER / 2.0 || is_full;
-        if std::mem::replace(&mut self.period, second / PERIOD) != self.period
+        // Probes in a long queue come unevenly, or the other flow's losses could fall into step with them. Several
+        // transfers must probe together, or each would take the others for loss-based flows.
+        let waits = self.had_long_queue && self.share.transfers < 2.0 && second % (2 * PERIOD) < PERIOD / 2;
+        if !waits
+            && std::mem::replace(&mut self.period, second / PERIOD) != self.period
             && !std::mem::take(&mut self.was_empty)
         {
             // This takes twice the queue's share off the window.
-            let window = (window * (1.0 - 2.0 * queue / rtt).max(0.25)).max(1.0);
-            self.probe = Some(Probe { began: now, ended: None, window, before: queue, lowest: queue });
+            let lowered = (window * (1.0 - 2.0 * queue / rtt).max(0.25)).max(1.0);
+            let (window, cut) = (lowered, 1.0 - lowered / window);
+            self.probe = Some(Probe {
+                began: now,
+                ended: None,
+                window,
+                cut,
+                base: self.base,
+                before: rtt,
+                lowest: rtt,
+            });
         }
         if !self.competes {
             self.share.floor = LEAST_WINDOW;
@@ -197,17 +240,66 @@ impl Competition {
     }
 
     /// Advances a probe, until a packet that was sent after it has been acknowledged.
-    fn is_probing(&mut self, Sample { now, sent, base, .. }: Sample) -> bool {
+    fn is_probing(&mut self, Sample { now, sent, .. }: Sample) -> bool {
         let Some(probe) = &mut self.probe else { return false };
-        let delayed = if probe.window < 2.0 { ACK_DELAY } else { 0.0 };
         if probe.ended.is_some_and(|ended| sent > ended) {
-            self.competes = probe.lowest - delayed > (STAYS * probe.before).max(LEAST_QUEUE);
+            let probe = *probe;
+            self.conclude(now, probe);
             (self.probe, self.probed) = (None, now);
         } else if sent > probe.began {
-            probe.lowest = probe.lowest.min(now.saturating_duration_since(sent).as_secs_f64() - base);
+            probe.lowest = probe.lowest.min(now.saturating_duration_since(sent).as_secs_f64());
             probe.ended = probe.ended.or((now >= probe.began + PROBE).then_some(now));
         }
         self.probe.is_some()
+    }
+
+    /// Raises the base if this probe found the same round trip as the last one. `lowest` allows for a delayed acknowledgement.
+    fn follow_route(&mut self, probe: Probe, lowest: f64) {
+        let last = std::mem::replace(&mut self.last_lowest, lowest);
+        if self.has_stayed && (lowest - last).abs() < STEADY {
+            self.base = self.base.max(lowest.min(last));
+        }
+        // A probe that changed nothing had no delayed acknowledgement to allow for.
+        let flat = (probe.before - probe.lowest < STEADY).then_some(probe.lowest);
+        if let Some((new, old)) = flat.zip(std::mem::replace(&mut self.last_flat, flat))
+            && (new - old).abs() < STEADY
+            && probe.window < 2.0
+        {
+            self.base = self.base.max(new.min(old));
+        }
+    }
+
+    /// Decides from a probe whose queue it is, or whether the route has become longer.
+    fn conclude(&mut self, now: Instant, probe: Probe) {
+        let lowest = probe.lowest - if probe.window < 2.0 { ACK_DELAY } else { 0.0 };
+        self.follow_route(probe, lowest);
+        let queue = probe.before - self.base;
+        self.had_long_queue = queue > LONG_QUEUE;
+        let is_alone = self.share.transfers < 2.0;
+        if !is_alone {
+            // Their probes do not coincide exactly, so only a clear result counts.
+            self.competes = lowest - self.base > (STAYS * queue).max(OWN_QUEUE);
+        }
+        // If the base fell, it had included somebody else's queue, and may still do so.
+        if queue < LEAST_QUEUE || self.base < probe.base - STEADY {
+            return;
+        }
+        // In a full queue, the round trip falls by the fraction of all packets that the probe took out.
+        let found = (1.0 - lowest / probe.before) / probe.cut;
+        // One high reading may come from another flow that backed off just then.
+        let share = found.min(self.last_share).max(LEAST_SHARE / MOST_GAIN);
+        let was_behind = self.competes && self.last_share < LEAST_SHARE && self.had_long_queue;
+        self.has_stayed = share < MOST_SHARE && (was_behind || lowest - self.base > STAYS * queue);
+        self.last_share = found;
+        self.competes = self.has_stayed && (is_alone || self.competes);
+        if self.competes && is_alone {
+            self.transfers.catch_up(now, probe.before, LEAST_SHARE / share);
+        }
+    }
+
+    /// Ends the competitive mode, after persistent congestion (RFC 9002, section 7.6.2).
+    pub(super) fn give_up(&mut self) {
+        (self.competes, self.share.floor, self.probe) = (false, LEAST_WINDOW, None);
     }
 
     /// A packet that was sent at `sent` is lost.
@@ -215,10 +307,10 @@ impl Competition {
         if self.competes
             && self.probe.is_none()
             && sent > self.probed
-            && let Some((cubic, _)) = &mut self.transfers.lock().cubic
+            && let Some(cubic) = &mut self.transfers.lock().cubic
             && sent > cubic.since
         {
-            *cubic = Cubic { since: now, peak: self.share.floor * self.share.transfers / FRACTION };
+            *cubic = Cubic::after_loss(now, self.share.floor * self.share.transfers / FRACTION);
         }
     }
 }

@@ -10,9 +10,13 @@
 //! Three parts come from Copa (Arun and Balakrishnan, NSDI 2018): `rtt` is the standing round trip, the smallest of the
 //! latest samples; slow start ends by delay; and a competitive mode (`competition.rs`) keeps loss-based flows from starving
 //! this one. The rest adapts them to a node: its transfers share one `alpha`, `base` includes an allowance for jitter, and
-//! only loss above [`MOST_LOSS`] counts as congestion.
+//! loss counts as congestion only above [`MOST_LOSS`], or if a short queue overflows (`overflow.rs`).
 
 mod competition;
+mod cubic;
+#[cfg(test)]
+mod model;
+mod overflow;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +28,8 @@ use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
 
 use competition::{Competition, Share, Transfers};
+use cubic::BETA;
+use overflow::Overflow;
 
 /// The packets that all of a node's transfers together keep in the queue.
 const ALPHA: f64 = 8.0;
@@ -34,13 +40,9 @@ const JITTER: f64 = 0.010;
 const TUNNEL_JITTER: f64 = 0.060;
 /// The growth per round trip while the queue is empty, after slow start.
 const GROWTH: f64 = 0.25;
-/// The base round trip is the smallest of one or two such spans, so that a new route is noticed.
-const BASE_SPAN: Duration = Duration::from_secs(300);
-/// A larger share of lost packets means that a short queue overflows. It is measured over `LOSS_SAMPLE` packets.
+/// A larger share of lost packets is congestion, whatever the delay. It is measured over `LOSS_SAMPLE` packets.
 const MOST_LOSS: f64 = 0.06;
 const LOSS_SAMPLE: f64 = 200.0;
-/// What is left of the window after congestion.
-const BETA: f64 = 0.7;
 /// The first and the smallest window, in packets. With fewer than two, every acknowledgement would be a delayed one.
 const FIRST_WINDOW: f64 = 10.0;
 const LEAST_WINDOW: f64 = 2.0;
@@ -75,13 +77,13 @@ struct Fast {
     window: f64,
     in_flight: f64,
     is_starting: bool,
-    base: RecentMinimum,
     standing: RecentMinimum,
     /// The packets that were acknowledged or lost in the current sample, and the lost ones.
     settled: f64,
     lost: f64,
     reduced_at: Instant,
     competition: Competition,
+    overflow: Overflow,
 }
 
 impl Fast {
@@ -92,12 +94,12 @@ impl Fast {
             window: FIRST_WINDOW,
             in_flight: FIRST_WINDOW,
             is_starting: true,
-            base: RecentMinimum::new(now),
             standing: RecentMinimum::new(now),
             settled: 0.0,
             lost: 0.0,
             reduced_at: now,
             competition: Competition::new(transfers, now),
+            overflow: Overflow::new(now),
         }
     }
 
@@ -107,17 +109,21 @@ impl Fast {
 
     fn acknowledged(&mut self, now: Instant, sent: Instant, packets: f64, app_limited: bool) {
         let sample = now.saturating_duration_since(sent).max(Duration::from_micros(1));
-        let base = self.base.add(now, sample.as_secs_f64(), BASE_SPAN);
         let rtt = self.standing.add(now, sample.as_secs_f64(), sample / 4);
         let is_full = !app_limited && 2.0 * (self.in_flight + packets) >= self.packets();
         self.settled += packets;
         if self.settled >= LOSS_SAMPLE {
             (self.settled, self.lost) = (0.0, 0.0);
         }
-        let seen = competition::Sample { now, sent, base, rtt, window: self.packets(), is_full };
-        // What a probe or the competitive mode delivers says nothing about this window.
-        let Some(Share { transfers, floor }) = self.competition.observe(seen) else { return };
-        let packets = packets * (self.window / floor).min(1.0);
+        let seen = competition::Sample { now, sent, rtt, window: self.packets(), is_full };
+        let earlier = self.competition.base;
+        let (share, base) = (self.competition.observe(seen), self.competition.base);
+        if base > earlier + self.jitter {
+            self.overflow.route_grew(now, base);
+        }
+        self.overflow.observe(sent, sample, base);
+        // What a probe delivers says nothing about this window.
+        let Some(Share { transfers, floor }) = share else { return };
 
         let fast = GAMMA * ((base + self.jitter) / rtt - 1.0 + ALPHA / transfers / self.window);
         self.is_starting &= fast > 0.0;
@@ -126,12 +132,21 @@ impl Fast {
             queue if queue < self.jitter / 2.0 => fast.max(GROWTH),
             _ => fast,
         };
-        self.window = (self.window + packets * growth.min(f64::from(is_full))).max(LEAST_WINDOW);
+        let wanted = self.window + packets * growth.min(f64::from(is_full));
+        self.window = self.overflow.limit(now, wanted, base).max(floor);
     }
 
     /// `packets` is zero if a router marked a packet instead of dropping it.
     fn congested(&mut self, now: Instant, sent: Instant, packets: f64) {
         self.competition.lost(now, sent);
+        if self.overflow.is_regrowing() {
+            return;
+        }
+        let Share { transfers, floor } = self.competition.share;
+        // At its floor, the window follows the losses already.
+        if self.window > floor + 1.0 {
+            self.overflow.lost(now, sent, self.window, transfers, self.competition.base);
+        }
         if sent <= self.reduced_at {
             return;
         }
@@ -156,6 +171,7 @@ impl Controller for Fast {
         self.congested(now, sent, lost_bytes as f64 / self.packet);
         if is_persistent {
             (self.window, self.is_starting) = (LEAST_WINDOW, true);
+            self.competition.give_up();
         }
     }
 

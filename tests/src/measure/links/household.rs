@@ -92,7 +92,7 @@ pub(super) fn ping(peers: usize) -> Result<Outcome, Failure> {
     Ok((line, median <= idle + 100 && megabits >= 4.0))
 }
 
-pub(super) fn beside_tcp(up: f64, queue_ms: u64) -> Result<Outcome, Failure> {
+pub(super) fn beside_tcp(up: f64, queue_ms: u64, tcp_share: f64) -> Result<Outcome, Failure> {
     const WINDOW: Window = [Duration::from_secs(15), Duration::from_secs(60)];
     let internet = Internet::build()?;
     let household = Household::new(&internet, up, queue_ms)?;
@@ -104,7 +104,7 @@ pub(super) fn beside_tcp(up: f64, queue_ms: u64) -> Result<Outcome, Failure> {
     });
     let theirs = theirs?;
     let line = format!("{ours:.2} of {up} Mbit/s with a queue of {queue_ms} ms, TCP cubic {theirs:.2}");
-    Ok((line, ours >= up / 10.0 && theirs >= up / 2.0))
+    Ok((line, ours >= up / 10.0 && theirs >= tcp_share * up))
 }
 
 pub(super) fn two_nodes() -> Result<Outcome, Failure> {

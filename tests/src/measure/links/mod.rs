@@ -48,8 +48,10 @@ enum Case {
     Ping,
     /// The same with 16 peers.
     SixteenPeers,
-    /// An upload beside one of TCP, with a short and with a long queue.
+    /// An upload beside one of TCP, with queues of 100 ms and 1 s.
     BesideTcp,
+    /// An upload beside one of TCP, with queues of 5 to 30 ms.
+    ShortQueues,
     /// Two nodes that upload behind one router.
     TwoNodes,
     /// 15 s without a connection during a download.
@@ -85,8 +87,11 @@ impl Case {
             Case::Ping => vec![household::ping(1)],
             Case::SixteenPeers => vec![household::ping(16)],
             Case::BesideTcp => {
-                [(10.0, 100), (5.0, 1000)].map(|(up, queue)| household::beside_tcp(up, queue)).into()
+                [(10.0, 100), (5.0, 1000)].map(|(up, queue)| household::beside_tcp(up, queue, 0.5)).into()
             }
+            Case::ShortQueues => [(5.0, 15), (10.0, 5), (8.0, 30)]
+                .map(|(up, queue)| household::beside_tcp(up, queue, 0.4))
+                .into(),
             Case::TwoNodes => vec![household::two_nodes()],
             Case::Outage => vec![Outage { length: Duration::from_secs(15), moves: false }.run()],
             Case::LongOutage => vec![Outage { length: Duration::from_secs(600), moves: true }.run()],
