@@ -281,7 +281,7 @@ def release() -> Failures:
     shutil.copytree(ROOT / "dist", ".", dirs_exist_ok=True)
     Path("simulations").symlink_to(ROOT / "simulations")
     subprocess.run([sys.executable, "-m", "venv", "venv"], check=True)
-    for page in ("README.md", "docs/install.md", "docs/experiments.md", "docs/bootstrap.md"):
+    for page in ("README.md", "docs/start/install.md", "docs/research/experiments.md", "docs/organizers/bootstrap.md"):
         example = (ROOT / page).read_text().split("```")[1].strip()
         # ./test runs those of `driftless` itself.
         for line in (line for line in example.splitlines() if not line.startswith("driftless ")):

@@ -5,7 +5,7 @@
 //!   hash, and is verified while it streams to disk.
 //! - [`bandwidth`] has the token buckets that cap upload and download rates.
 //!
-//! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `docs/wire-format.md` specifies the
+//! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `docs/protocol/wire-format.md` specifies the
 //! framing.
 //!
 //! # Example

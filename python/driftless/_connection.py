@@ -1,4 +1,4 @@
-"""The socket between a training script and its node. docs/trainer-protocol.md describes the messages."""
+"""The socket between a training script and its node. docs/protocol/trainer-protocol.md describes the messages."""
 
 import contextlib
 import json

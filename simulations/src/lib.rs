@@ -4,7 +4,7 @@
 //! and one seed decides everything. The [`checkers`] test every invariant at every step, and a [`Violation`] names the seed,
 //! time, peer and height.
 //!
-//! Describe a simulation with a [`Setup`], or in TOML as a [`scenario`] (see `docs/scenarios.md`). [`search`] generates
+//! Describe a simulation with a [`Setup`], or in TOML as a [`scenario`] (see `docs/research/scenarios.md`). [`search`] generates
 //! random simulations, and [`table`] has the experiments of the papers.
 //!
 //! # Example

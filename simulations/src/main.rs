@@ -22,7 +22,7 @@ enum Command {
     #[command(
         after_help = "Examples:\n  driftless-sim run simulations/scenarios/home-volunteers.toml\n  driftless-sim \
              run --peers 4 --seed 7 --loss 200 --crashes 5\n\nRunning a scenario writes a folder with \
-             events, tables and report.html; docs/scenarios.md describes the scenario format. With \
+             events, tables and report.html; docs/research/scenarios.md describes the scenario format. With \
              --json, the last line is {\"event\":\"summary\",...}. The same seed and options always give \
              the same trace."
     )]

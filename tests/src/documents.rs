@@ -16,11 +16,21 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
+/// The Markdown files of a folder, with their text.
+fn pages(folder: &Path, with_subfolders: bool) -> Vec<(PathBuf, String)> {
+    let mut found = Vec::new();
+    for path in folder.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() && with_subfolders {
+            found.extend(pages(&path, true));
+        } else if path.extension() == Some("md".as_ref()) {
+            found.push((path.clone(), std::fs::read_to_string(path).unwrap()));
+        }
+    }
+    found
+}
+
 fn documents() -> Vec<(PathBuf, String)> {
-    let files =
-        [root().to_owned(), root().join("docs")].into_iter().flat_map(|folder| folder.read_dir().unwrap());
-    let pages = files.map(|file| file.unwrap().path()).filter(|file| file.extension() == Some("md".as_ref()));
-    pages.map(|page| (page.clone(), std::fs::read_to_string(page).unwrap())).collect()
+    [pages(root(), false), pages(&root().join("docs"), true)].concat()
 }
 
 /// The lines of code blocks that call one of our programs, as words.
@@ -202,13 +212,13 @@ fn numbers(text: &str) -> Vec<&str> {
 
 #[test]
 fn each_figure_of_the_readme_is_in_the_benchmarks() {
-    let (readme, benchmarks) = (read("README.md"), read("docs/benchmarks.md"));
+    let (readme, benchmarks) = (read("README.md"), read("docs/research/benchmarks.md"));
     let headline = readme.split("**").nth(1).unwrap();
     let table = readme.split_once("## Figures").unwrap().1.split_once("\n## ").unwrap().0;
     let (figures, measured) = ([numbers(headline), numbers(table)].concat(), numbers(&benchmarks));
     assert!(figures.len() > 10, "{figures:?}");
     for figure in figures {
-        assert!(measured.contains(&figure), "docs/benchmarks.md lacks {figure}");
+        assert!(measured.contains(&figure), "docs/research/benchmarks.md lacks {figure}");
     }
 }
 
@@ -219,7 +229,7 @@ fn the_guides_are_short_and_name_no_rules() {
     let guides = rows.split("](").skip(1).map(|link| read(link.split_once(')').unwrap().0));
     let all: String = guides.chain([readme.clone()]).collect();
     assert!(!all.contains("`rules`") && !all.contains("--rules"));
-    for (text, most) in [(all, 16_000), (read("docs/benchmarks.md"), 3_500)] {
+    for (text, most) in [(all, 16_000), (read("docs/research/benchmarks.md"), 3_500)] {
         let words = text.split_whitespace().count();
         assert!((1_000..=most).contains(&words), "{words} words");
     }

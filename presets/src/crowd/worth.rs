@@ -68,7 +68,7 @@ impl Worth {
 mod tests {
     use super::*;
 
-    /// The sizes are those of the Llama and `gpt:tiny` in docs/benchmarks.md.
+    /// The sizes are those of the Llama and `gpt:tiny` in docs/research/benchmarks.md.
     #[test]
     fn only_sessions_within_a_measured_one_count_as_measured() {
         assert!(is_measured(275_424, 64, 300.0));

@@ -18,7 +18,7 @@ use crate::world::{LossSource, World};
 /// Arguments of `run`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// A scenario file in TOML (see docs/scenarios.md); without one, the options below define the
+    /// A scenario file in TOML (see docs/research/scenarios.md); without one, the options below define the
     /// simulation
     pub scenario: Option<PathBuf>,
     /// Random seed [default: the scenario's, or 1]

@@ -1,4 +1,4 @@
-//! Scenarios: simulations described in TOML. `docs/scenarios.md` is their reference.
+//! Scenarios: simulations described in TOML. `docs/research/scenarios.md` is their reference.
 
 mod changes;
 #[allow(unreachable_pub)]

@@ -353,7 +353,7 @@ mod tests {
     /// A result is found by the hash of its manifest, so a changed preset would orphan it.
     #[test]
     fn the_published_results_belong_to_the_rows_as_they_are() {
-        let results = include_str!("../../../docs/methods.jsonl");
+        let results = include_str!("../../../docs/assets/methods.jsonl");
         for name in ["sparse-loco-h15", "streaming-h15", "co2-h15", "tern-loco-h5"] {
             assert!(results.contains(&manifest(name).id().to_string()), "{name}");
         }

@@ -65,7 +65,7 @@ fn moments(text: &str) -> Vec<Time> {
 
 #[test]
 fn the_example_in_the_documentation_is_a_valid_scenario() {
-    let text = std::fs::read_to_string(folder().join("../../docs/scenarios.md")).unwrap();
+    let text = std::fs::read_to_string(folder().join("../../docs/research/scenarios.md")).unwrap();
     let example = text.split("```toml").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let plan = Scenario::parse(example).and_then(|scenario| scenario.plan()).unwrap();
     assert_eq!(plan.regions, ["north", "north", "south", "south"]);

@@ -30,8 +30,11 @@ fn the_command_reference_is_up_to_date() {
     let folder = tempfile::tempdir().unwrap();
     let generated = folder.path().join("commands.md");
     run(["man", "--out", text(&generated)]).done();
-    let is_current = read_to_string(generated).unwrap() == page("commands.md");
-    assert!(is_current, "docs/commands.md is out of date: run `cargo run -- man --out docs/commands.md`");
+    let is_current = read_to_string(generated).unwrap() == page("reference/commands.md");
+    assert!(
+        is_current,
+        "docs/reference/commands.md is out of date: run `cargo run -- man --out docs/reference/commands.md`"
+    );
 }
 
 /// Adds the keys of all objects within `value`.
@@ -54,11 +57,11 @@ fn the_manifest_reference_names_every_field() {
             collect_keys(&serde_json::to_value(manifest).unwrap(), &mut fields);
         }
     }
-    let page = page("manifest.md");
+    let page = page("reference/manifest.md");
     let code = page.split('`').skip(1).step_by(2);
     let named: BTreeSet<&str> = code.flat_map(|code| code.split(['.', ' ', '"'])).collect();
     fields.retain(|field| !named.contains(field.as_str()));
-    assert!(fields.is_empty(), "docs/manifest.md does not describe {fields:?}");
+    assert!(fields.is_empty(), "docs/reference/manifest.md does not describe {fields:?}");
 }
 
 /// Adds the event names that the Rust files below `folder` spell out, outside their tests.
@@ -83,9 +86,9 @@ fn the_event_reference_has_a_row_for_every_event() {
         collect_events(&root().join("node/src").join(module), &mut events);
     }
     assert!(events.contains("verified") && events.contains("height"), "{events:?}");
-    let page = page("events.md");
+    let page = page("reference/events.md");
     events.retain(|event| !page.contains(&format!("\n| `{event}` |")));
-    assert!(events.is_empty(), "docs/events.md does not describe {events:?}");
+    assert!(events.is_empty(), "docs/reference/events.md does not describe {events:?}");
 }
 
 #[test]
@@ -96,11 +99,11 @@ fn the_wire_format_lists_every_message_under_its_tag() {
     let variants = variants.filter(|line| line.starts_with(char::is_uppercase));
     let names: Vec<&str> = variants.map(|line| line.split([' ', '(', ',']).next().unwrap()).collect();
     assert_eq!(names[0], "Announce");
-    let page = page("wire-format.md");
+    let page = page("protocol/wire-format.md");
     for (tag, name) in names.iter().enumerate() {
         assert!(
             page.contains(&format!("\n| {tag} | `{name}")),
-            "docs/wire-format.md lacks message {tag}, {name}"
+            "docs/protocol/wire-format.md lacks message {tag}, {name}"
         );
     }
 }

@@ -32,7 +32,7 @@ fn the_commands_of_the_guide_learn_what_is_constant_at_the_creator() {
     let (north, south) =
         (Site::with(&ward("patient", 0..500, 0.0)), Site::with(&ward("mrn", 500..1000, 0.4)));
     std::fs::write(south.file("new.csv"), ward("patient", 1000..1500, 0.4)).unwrap();
-    let guide = include_str!("../../../docs/sites.md");
+    let guide = include_str!("../../../docs/sites/sites.md");
     let (mut nodes, mut commands) = (Vec::<Running>::new(), 0);
     for (name, line) in guide.lines().filter_map(|line| line.split_once("$ driftless ")) {
         let site = if name == "north" { &north } else { &south };

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The story of docs/sessions.md. Only the model and the pace differ from the defaults, and the members volunteer to vote.
+/// The story of docs/organizers/sessions.md. Only the model and the pace differ from the defaults, and the members volunteer to vote.
 #[test]
 fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {
     let (creator, members, late) = (User::new(), [(); 5].map(|()| User::new()), User::new());

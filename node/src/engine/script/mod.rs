@@ -1,4 +1,4 @@
-//! Lets a script in another process do the training, as the Python package does (`docs/trainer-protocol.md`).
+//! Lets a script in another process do the training, as the Python package does (`docs/protocol/trainer-protocol.md`).
 //!
 //! The script attaches through the node's local socket. It may die and come back while the session goes on.
 //!

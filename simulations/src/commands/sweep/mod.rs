@@ -35,7 +35,7 @@ pub use grid::Axis;
 /// Arguments of `sweep`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The scenario file (see docs/scenarios.md)
+    /// The scenario file (see docs/research/scenarios.md)
     pub scenario: PathBuf,
     /// A field and its values; repeat the option for each field. It adds to the scenario's `sweep` table, or replaces
     /// the values that the table has for this field

@@ -44,7 +44,7 @@ pub struct Arguments {
 /// Published goodput under heavy failures: resilient DiLoCo with a central synchronizer, and synchronous
 /// training.
 const PUBLISHED: (f64, f64) = (0.88, 0.27);
-/// The lowest goodput in docs/benchmarks.md for each mean time between failures, rounded down to a percent.
+/// The lowest goodput in docs/research/benchmarks.md for each mean time between failures, rounded down to a percent.
 const LEAST_GOODPUT: [(f64, Span); 3] = [(0.97, FAILURES[0]), REQUIRED, (0.75, FAILURES[2])];
 
 /// Runs the table and prints it.

@@ -177,7 +177,7 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
     Ok(Some(Best { rate, outer, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
-/// The results in docs/benchmarks.md: the row, its loss, the tolerance of that loss, and its bytes per token.
+/// The results in docs/research/benchmarks.md: the row, its loss, the tolerance of that loss, and its bytes per token.
 const PUBLISHED: [(&str, f64, f64, f64); 15] = [
     ("synchronous-adamw", 1.860, THREE_SEEDS, 4345.0),
     ("synchronous-muon", 1.627, THREE_SEEDS, 4345.0),

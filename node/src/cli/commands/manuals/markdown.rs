@@ -1,4 +1,4 @@
-//! Renders the clap definitions as one Markdown page: the command reference, `docs/commands.md`.
+//! Renders the clap definitions as one Markdown page: the command reference, `docs/reference/commands.md`.
 
 use clap::{Arg, Command};
 
@@ -6,7 +6,7 @@ const INTRODUCTION: &str = "\
 # Command reference
 
 This page is generated from the definitions behind `--help`. Do not edit it: change the help text and run
-`driftless man --out docs/commands.md`. `driftless COMMAND --help` also shows examples.
+`driftless man --out docs/reference/commands.md`. `driftless COMMAND --help` also shows examples.
 [Output, units and exit codes](events.md) are described separately.
 ";
 
