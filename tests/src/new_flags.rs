@@ -261,6 +261,49 @@ fn a_refusal_names_the_flag() {
 }
 
 #[test]
+fn table_flags_may_repeat_a_manifest_or_a_parent_but_not_contradict_it() {
+    let inputs = Inputs::new();
+    let flags = "--label outcome --missing fill --balance --ignore id --categorical stage --numeric dose --group family \
+                 --one-vs-rest ill --equal-weights --min-sites 1";
+    inputs.save_manifest("sites.toml", &format!("--data a.csv --private {flags}"), &[]);
+    inputs
+        .run("D", &format!("new sites --data a.csv --private {flags} --period 2 --stop-at 200 {NODE}"))
+        .done();
+    for source in ["--manifest sites.toml --data a.csv --private", "--from sites --stop-at 90000 --private"] {
+        let [plain, repeated] = ["", flags]
+            .map(|flags| Manifest::from_toml(&inputs.print(&format!("{source} {flags}")).done()).unwrap());
+        assert_eq!((repeated.required_members(), &repeated.data), (plain.required_members(), &plain.data));
+        inputs.write("schema.toml", toml::to_string(plain.data.schema().unwrap()).unwrap());
+        inputs.print(&format!("{source} --schema schema.toml")).done();
+        for other in [
+            "--label site",
+            "--missing drop",
+            "--ignore Dose",
+            "--categorical dose",
+            "--numeric stage",
+            "--group id",
+            "--one-vs-rest well",
+            "--classes other",
+            "--min-sites 3",
+        ] {
+            inputs.print(&format!("{source} {other}")).refused(2, &[parts(other).1, "another value"]);
+        }
+    }
+}
+
+#[test]
+fn an_unused_hint_is_a_warning() {
+    let inputs = Inputs::new();
+    let flags = format!("{TABLE} --private --method fedcompass --seed 1");
+    let hinted = inputs.print(&format!("{flags} --peer-up 100kbit --steps-per-second 3"));
+    assert!(hinted.stderr.contains("warning: --peer-up changes no setting"), "{hinted:?}");
+    assert_eq!(
+        stable(&Outcome { stderr: String::new(), ..hinted }),
+        stable(&Outcome { stderr: String::new(), ..inputs.print(&flags) })
+    );
+}
+
+#[test]
 fn a_lone_peer_ends_with_the_same_parameters_from_the_same_seed() {
     let inputs = Inputs::new();
     for (kind, flags) in [

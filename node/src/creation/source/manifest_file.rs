@@ -60,6 +60,11 @@ impl ManifestFile {
         self.fields.contains_key(field)
     }
 
+    /// Whether the file records the classes' frequencies, as `--balance` does.
+    pub(crate) fn has_class_shares(&self) -> bool {
+        self.fields.get("extensions").is_some_and(|extensions| extensions.get("class_shares").is_some())
+    }
+
     /// The file's data section. An invalid field is reported when the manifest is parsed.
     pub(crate) fn data(&self) -> Option<Data> {
         self.fields.get("data")?.clone().try_into().ok()

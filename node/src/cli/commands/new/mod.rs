@@ -2,6 +2,7 @@
 
 mod estimate;
 mod options;
+mod repeated;
 mod request;
 
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let hub = typed.clone().hub(Some(dir.clone()), output);
     let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
     let options = &Options { data: paths, ..options.clone() };
-    let mut request = Request { hub_datasets: pinned, ..options.request(&dir)? };
+    let mut request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
     if let Source::Pretrained(model) = &request.source {
         model
             .fetch(Files::Settings, &hub, Some(&request))
@@ -119,7 +120,7 @@ fn create(
         Creator { signer: &identity::own(folder)?, scratch, output, will_run: !options.print_manifest };
     let created = match (request.create(creator), &request.source, &options.model) {
         (Err(CommandError::Table(TableError::TooWide { .. })), Source::Table(_), Some(model)) => {
-            options.request_without_schema(model)?.create(creator)?
+            options.request_without_schema(model, output)?.create(creator)?
         }
         (Err(CommandError::Table(error @ TableError::TooWide { .. })), Source::Table(_), None) => {
             return Err(CommandError::Usage(format!(

@@ -25,19 +25,24 @@ use crate::creation::source::{Scope, Source};
 use crate::creation::tables::{self, Wanted};
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 impl Options {
     /// The session that these flags ask for. `dir` is the data folder, in which `--from` may name a session.
-    pub(super) fn request(&self, dir: &Path) -> Result<Request, CommandError> {
-        self.request_from(self.source(dir)?)
+    pub(super) fn request(&self, dir: &Path, output: Output) -> Result<Request, CommandError> {
+        self.request_from(self.source(dir)?, output)
     }
 
     /// The same for a table that is too wide for a schema. A model with all its sizes reads it without one.
-    pub(super) fn request_without_schema(&self, model: &str) -> Result<Request, CommandError> {
-        self.request_from(Source::Untrained(Untrained::named(model, self.text())?))
+    pub(super) fn request_without_schema(
+        &self,
+        model: &str,
+        output: Output,
+    ) -> Result<Request, CommandError> {
+        self.request_from(Source::Untrained(Untrained::named(model, self.text())?), output)
     }
 
-    fn request_from(&self, source: Source) -> Result<Request, CommandError> {
+    fn request_from(&self, source: Source, output: Output) -> Result<Request, CommandError> {
         let Options { period, learning_rate, batch, gamma, proximal, combine, .. } = *self;
         let mut peers = ExpectedPeers::default();
         (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
@@ -82,17 +87,32 @@ impl Options {
             privacy: self.privacy.budget(),
             peers,
         };
-        for (flag, _, scope) in self.scopes().into_iter().filter(|(_, is_given, _)| *is_given) {
-            scope
-                .check(&request)
-                .map_err(|reason| CommandError::Usage(format!("{flag} cannot be used here: {reason}")))?;
-        }
+        self.check_scopes(&request, output)?;
         match method.filter(|method| method.is_for_silos() && !self.table.private) {
             None => Ok(request),
             Some(method) => Err(CommandError::Usage(format!(
                 "--method {method} is for federated sessions, in which each site has its own data; add --private"
             ))),
         }
+    }
+
+    /// Refuses each flag that this session cannot use, unless it is a hint for the planner or repeats the session's own value.
+    fn check_scopes(&self, request: &Request, output: Output) -> Result<(), CommandError> {
+        for (flag, _, scope) in self.scopes().into_iter().filter(|(_, is_given, _)| *is_given) {
+            let Err(reason) = scope.check(request) else { continue };
+            let refuse = |reason| Err(CommandError::Usage(format!("{flag} cannot be used here: {reason}")));
+            match (scope, self.table.agrees_with(flag, &request.source)) {
+                (Scope::Planner, _) => output.note(&format!("warning: {flag} changes no setting: {reason}")),
+                (_, Some(true)) => {
+                    output.note(&format!("note: {flag} changes nothing, since the manifest agrees with it"))
+                }
+                (_, Some(false)) => {
+                    return refuse("the manifest has another value; leave the flag out, or create the session without --manifest and --from".into());
+                }
+                (_, None) => return refuse(reason),
+            }
+        }
+        Ok(())
     }
 
     /// Each flag that only some sessions can use, whether it was given, and which sessions those are. The pattern names every
