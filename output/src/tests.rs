@@ -1,6 +1,5 @@
-use std::fs::{self, File, Permissions};
-use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
+use std::fs::{self, Permissions};
+use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
@@ -72,7 +71,11 @@ fn links_and_modes_survive() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn an_open_descriptor_is_written_in_place() {
+    use std::fs::File;
+    use std::io::Read;
+    use std::os::fd::AsRawFd;
     let write = |descriptor: i32| {
         let path = format!("/proc/self/fd/{descriptor}");
         OutputFile::new(path.as_ref(), &Inputs::default()).unwrap().write(b"rows").unwrap();

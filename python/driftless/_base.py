@@ -1,4 +1,4 @@
-"""Reads the frozen base model of a LoRA session, whose matrices may be quantized (docs/reference/language-models.md)."""
+"""Reads a LoRA session's frozen base model, whose matrices may be quantized (docs/reference/language-models.md)."""
 
 import torch
 from safetensors.torch import load_file

@@ -176,6 +176,7 @@ def test_no_tensor_is_made_on_the_default_device(folders):
     assert peer.is_complete and optimizer.param_groups[0]["lr"] is rate
 
 
+@pytest.mark.skipif(not Path("/proc/self").exists(), reason="it reads /proc")
 def test_the_password_of_a_proxy_is_on_no_command_line(folders):
     with create(folders[0], *linear(), proxy="http://ann:secret@127.0.0.1:9") as peer:
         line = Path(f"/proc/{peer._member.node._process.pid}/cmdline").read_text()

@@ -45,7 +45,7 @@ fn makes_up_for_two_that_change_ports(by: Asked) {
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
     let _port_forwarding = match homes[0].forward_on_request(by) {
         Ok(port_forwarding) => port_forwarding,
-        Err(failure) => return eprintln!("skipped: {failure}"),
+        Err(failure) => return driftless_tests::skip(failure),
     };
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));

@@ -42,7 +42,8 @@ fn mixed(model: &str, session: &str, most_loss: f64) {
 #[test]
 fn gpus_are_listed_and_unknown_ones_refused() {
     let gpus = run(["devices", "--json"]).done();
-    assert!(gpus.lines().count() >= 1 && gpus.contains("\"backend\":\"vulkan\""), "{gpus}");
+    let backend = if cfg!(target_os = "macos") { "metal" } else { "vulkan" };
+    assert!(gpus.lines().count() >= 1 && gpus.contains(&format!("\"backend\":\"{backend}\"")), "{gpus}");
     run(["bench", "--device", "gpu:no such device", "--seconds", "1"]).refused(1, &["no such device", "0: "]);
     run(["bench", "--device", "tpu"]).refused(2, &["auto, cpu, gpu"]);
 }

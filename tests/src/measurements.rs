@@ -57,9 +57,10 @@ fn seven_peers_with_an_encoded_mean_survive_a_killed_voter_and_replay() {
 
 #[test]
 fn a_download_continues_after_an_outage() {
-    let Some(_) = Internet::permitted().filter(|_| std::fs::File::open("/dev/net/tun").is_ok()) else {
-        return;
-    };
+    let Some(_) = Internet::permitted() else { return };
+    if let Err(error) = std::fs::File::options().write(true).open("/dev/net/tun") {
+        return driftless_tests::skip(format!("/dev/net/tun: {error}"));
+    }
     assert!(launch("measure links outage").done().contains("it continued"));
 }
 

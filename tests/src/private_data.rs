@@ -48,7 +48,8 @@ fn sites_train_on_private_datasets_that_no_other_peer_gets() {
     let node = ["--listen", "127.0.0.1:0", "--threads", "1"];
     let found =
         ["new", "silos", "--private", "--data", text(&own), "--dir", text(&dir), "--committee", "steward"];
-    let terms = ["--period", "2", "--stop-at", "20000", "--tokens", "20000"];
+    // Alone, the creator could finish before the other site arrives.
+    let terms = ["--min-sites", "2", "--period", "2", "--stop-at", "20000", "--tokens", "20000"];
     let mut creator = Running::start(found.iter().chain(&terms).chain(&node));
     let created = creator.event("founded");
     let [session, invitation] = ["session", "invitation"].map(|name| created[name].as_str().unwrap());

@@ -1,6 +1,6 @@
 //! Terminal behaviour: units, lost output, SIGHUP, and suggested commands that can be pasted.
 
-use std::fs::File;
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use driftless_tests::peers::program::{LONG_RUN, Outcome, Running, path, run, text};
@@ -31,7 +31,9 @@ fn output_lost_to_a_full_disk_is_a_failure_but_a_closed_pipe_is_not() {
                     .stdout(to),
             )
         };
-        into(File::create("/dev/full").unwrap().into()).refused(1, &["standard output", "No space left"]);
+        #[cfg(target_os = "linux")]
+        into(std::fs::File::create("/dev/full").unwrap().into())
+            .refused(1, &["standard output", "No space left"]);
         let (_, unread) = std::io::pipe().unwrap();
         into(unread.into()).done();
     }
@@ -40,9 +42,16 @@ fn output_lost_to_a_full_disk_is_a_failure_but_a_closed_pipe_is_not() {
 #[test]
 fn a_demo_whose_terminal_is_closed_leaves_no_folder() {
     let folder = tempfile::tempdir().unwrap();
+    let mut command = Command::new(path());
+    command.args(DEMO).args(["--tokens", "1G"]);
     // The tests themselves may run under `nohup`.
-    let mut command = Command::new("env");
-    command.arg("--default-signal=HUP").arg(path()).args(DEMO).args(["--tokens", "1G"]);
+    // SAFETY: between fork and exec only async-signal-safe calls are allowed; signal is.
+    unsafe {
+        command.pre_exec(|| {
+            libc::signal(libc::SIGHUP, libc::SIG_DFL);
+            Ok(())
+        })
+    };
     let mut demo = Running::of(command.env("TMPDIR", folder.path()));
     demo.event("block");
     assert_ne!(folder.path().read_dir().unwrap().count(), 0);

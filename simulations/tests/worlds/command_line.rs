@@ -163,6 +163,7 @@ fn a_mistake_in_a_scenario_has_the_exit_code_of_one_in_a_manifest() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_full_disk_is_a_failure_and_a_reader_that_has_had_enough_is_none() {
     let table = |to: std::process::Stdio| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_driftless-sim"));

@@ -24,7 +24,6 @@ mod wire;
 
 use std::cell::Cell;
 use std::fs;
-use std::io::{Write, stderr};
 
 use crate::peers::failure::Failure;
 
@@ -45,22 +44,20 @@ impl Internet {
     /// An empty internet. Fails without the necessary privileges, or if `ip` is missing.
     pub fn build() -> Result<Internet, Failure> {
         let core = machine().map_err(|failure| {
-            Failure::setup(format!("a network of test hosts needs root and the `ip` program: {failure}"))
+            Failure::setup(format!(
+                "a network of test hosts needs Linux, `ip`, and root or user namespaces: {failure}"
+            ))
         })?;
         routes(&core)?;
         core.ip("route add blackhole 0.0.0.0/0\nroute add blackhole ::/0")?;
         Ok(Internet { core, links: Cell::new(0) })
     }
 
-    /// The same for a test, which may also use `nft`. If it cannot, the reason is printed past the harness, which hides
-    /// the output of passing tests.
+    /// An empty internet for a test, which may also use `nft`. If there can be none, the test is reported as skipped.
     pub fn permitted() -> Option<Internet> {
-        let skipped = |failure: &Failure| {
-            drop(writeln!(stderr(), "skipped, because test hosts cannot be created: {failure}"))
-        };
         let with_nft =
             |internet: Internet| internet.core.run("nft", &["list", "tables"], "").map(|_| internet);
-        Internet::build().and_then(with_nft).inspect_err(skipped).ok()
+        Internet::build().and_then(with_nft).map_err(crate::skip).ok()
     }
 
     /// A link with a public host at its end.

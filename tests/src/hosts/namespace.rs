@@ -16,11 +16,7 @@ pub struct Namespace(Arc<File>);
 impl Namespace {
     /// A new one, with nothing in it but a loopback interface.
     pub fn new() -> Result<Namespace, Failure> {
-        // SAFETY: a plain system call; it concerns the thread alone.
-        let made = elsewhere(|| match unsafe { libc::unshare(libc::CLONE_NEWNET) } {
-            0 => File::open("/proc/thread-self/ns/net"),
-            _ => Err(io::Error::last_os_error()),
-        });
+        let made = elsewhere(create);
         let namespace = Namespace(made.map(Arc::new).map_err(Failure::system("a network namespace"))?);
         namespace.ip("link set lo up")?;
         Ok(namespace)
@@ -68,7 +64,28 @@ impl Namespace {
     }
 }
 
+/// Moves this thread to a new namespace.
+#[cfg(target_os = "linux")]
+fn create() -> io::Result<File> {
+    // SAFETY: a plain system call; it concerns the thread alone.
+    match unsafe { libc::unshare(libc::CLONE_NEWNET) } {
+        0 => File::open("/proc/thread-self/ns/net"),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn create() -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Moves this thread there.
+#[cfg(target_os = "linux")]
 fn enter(namespace: &File) -> io::Result<()> {
     // SAFETY: a plain system call.
     match unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } {

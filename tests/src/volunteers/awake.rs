@@ -7,7 +7,7 @@ use super::*;
 /// Starts a session on a desktop whose inhibitor is this script, unless the machine runs on its battery.
 fn train_on(user: &User, desktop: &str, program: &str, script: &str) -> Option<Running> {
     if driftless_platform::machine::is_on_battery() == Some(true) {
-        eprintln!("skipped: this machine runs on its battery");
+        driftless_tests::skip("this machine runs on its battery");
         return None;
     }
     let (home, path) = (user.home.path(), std::env::var("PATH").unwrap());

@@ -1,11 +1,13 @@
 //! What a volunteer lives with: consent, limits, several sessions, credit, the terminal, the dashboard and the service.
 
+#[cfg(target_os = "linux")]
 mod awake;
 mod consent;
 mod credit;
 mod dashboard;
 mod limits;
 mod mishaps;
+#[cfg(target_os = "linux")]
 mod operations;
 mod organizer;
 mod several_sessions;
@@ -28,14 +30,18 @@ struct User {
 impl User {
     fn new() -> User {
         let user = User { home: folder_with_text().0 };
-        std::fs::create_dir(user.dir()).unwrap();
+        std::fs::create_dir_all(user.dir()).unwrap();
         std::fs::write(user.dir().join("config.toml"), "listen = ['127.0.0.1:0']\nupnp = false\nthreads = 1")
             .unwrap();
         user
     }
 
     fn dir(&self) -> PathBuf {
-        self.home.path().join("driftless")
+        self.home.path().join(if cfg!(target_os = "macos") {
+            "Library/Application Support/driftless"
+        } else {
+            "driftless"
+        })
     }
 
     fn command(&self, line: &str) -> Command {

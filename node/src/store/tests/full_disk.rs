@@ -118,8 +118,9 @@ fn fill(disk: &SmallDisk, leave: u64) -> std::path::PathBuf {
 #[test]
 fn on_a_really_full_disk_nothing_is_lost_and_writing_resumes_when_there_is_space() {
     let Some(disk) = SmallDisk::mount(16 << 20) else {
-        println!("skipped: this process may not mount a tmpfs");
-        return;
+        // Past the harness, so that `./test` can list it.
+        let line = b"\nskipped: store::tests::full_disk: mounting a tmpfs needs Linux, and root or user namespaces\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
     };
     let folder = disk.0.path().join("session");
     let (mut store, _) = open(&folder).unwrap();

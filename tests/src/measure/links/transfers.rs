@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use driftless_tests::hosts::{Conditions, Families, Home, Internet, Link, Namespace, Person, Ports};
@@ -53,20 +52,29 @@ pub(super) fn rate(joiner: &mut Running, [from, to]: Window) -> f64 {
     change("bytes").zip(change("at")).map_or(0.0, |(bytes, seconds)| 8e-6 * bytes / seconds)
 }
 
+#[cfg(target_os = "linux")]
+fn set_congestion_control(stream: &TcpStream, control: &str) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+    let (socket, name, length) = (stream.as_raw_fd(), control.as_ptr().cast(), control.len() as u32);
+    // SAFETY: the name outlives the call.
+    match unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_CONGESTION, name, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_congestion_control(_: &TcpStream, _: &str) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The Mbit/s of one TCP connection with this congestion control.
 pub(super) fn tcp(from: &Namespace, to: &Link, control: &str, [start, end]: Window) -> Result<f64, Failure> {
     let measure = || -> io::Result<f64> {
         let listener = to.end.visit(|| TcpListener::bind((address(to), 0)))?;
         let address = listener.local_addr()?;
         let mut sender = from.visit(|| TcpStream::connect(address))?;
-        let (socket, name) = (sender.as_raw_fd(), control.as_ptr().cast());
-        // SAFETY: the name outlives the call.
-        if unsafe {
-            libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_CONGESTION, name, control.len() as u32)
-        } != 0
-        {
-            return Err(io::Error::last_os_error());
-        }
+        set_congestion_control(&sender, control)?;
         let (mut receiver, _) = listener.accept()?;
         std::thread::spawn(move || while sender.write_all(&[0; 1 << 16]).is_ok() {});
         let (began, mut bytes, mut buffer) = (Instant::now(), 0, vec![0; 1 << 16]);

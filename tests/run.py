@@ -1,0 +1,120 @@
+"""Runs the lints and all tests that this machine can run, and lists those that it cannot."""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import needs
+from needs import PYTHON, ROOT, TARGET
+from phases import Phases
+
+# The whole workspace is always selected, so that libraries keep their features and are built once.
+WORKSPACE = ["--workspace", "--features", "driftless-sim/mutants"]
+OPTIMIZED = ("protocol", "compute", "sim")
+BUILD = [*WORKSPACE, *(f"--config=profile.dev.package.driftless-{name}.codegen-units=1" for name in OPTIMIZED)]
+# Parts of the names of the unit tests that need a GPU, and of the end-to-end tests that train nothing.
+GPU_TESTS = ["gpu::", "tests::gpu"]
+QUICK_TESTS = ["documents::", "fuzz_targets::", "help::", "workspace::", "--skip=documents::examples"]
+
+
+def cargo_test(targets: str, *filters: str) -> list[str]:
+    return ["cargo", "test", *BUILD, "--no-fail-fast", *targets.split(), "--", *filters]
+
+
+def install_python_packages(phases: Phases, is_quick: bool) -> bool:
+    requirements = ROOT / "python/requirements-test.txt"
+    packages = ["--constraint", requirements, "ruff"] if is_quick else ["--requirement", requirements]
+    subprocess.run([sys.executable, "-m", "venv", PYTHON.parent], check=True)
+    # Most of PyTorch's modules are never imported, so they are not compiled in advance.
+    pip = [PYTHON / "python", "-m", "pip", "install", "--quiet", "--no-compile"]
+    return phases.run("Python packages", [*pip, *packages], in_background=True)
+
+
+def lint_and_build(phases: Phases, has_python: bool, is_quick: bool) -> bool:
+    lints = {"fmt": ["--all", "--check"], "clippy": [*WORKSPACE, "--all-targets", "--", "-D", "warnings"]}
+    with ThreadPoolExecutor() as pool:
+        # PyTorch is a large download, so it arrives while Rust is compiled.
+        installing = pool.submit(lambda: has_python and install_python_packages(phases, is_quick))
+        for lint, options in lints.items():
+            if not needs.succeeds("cargo", lint, "--version"):
+                phases.skip(f"cargo {lint}", "it is not installed (rustup component add clippy rustfmt)")
+            elif not phases.run(f"cargo {lint}", ["cargo", lint, *options]):
+                return False
+        phases.run("build", ["cargo", "build", *BUILD, "--bins", "--tests"])
+    if installing.result():
+        phases.run("ruff format", [PYTHON / "ruff", "format", "--check"])
+        phases.run("ruff check", [PYTHON / "ruff", "check"])
+    return not phases.has_failed
+
+
+def unit_tests(phases: Phases) -> None:
+    command = cargo_test("--lib --bins --test power_cut", *(f"--skip={name}" for name in GPU_TESTS))
+    phases.run("unit tests", [*needs.user_namespace(), *command])
+
+
+def gpu_tests(phases: Phases) -> None:
+    if '"backend"' not in subprocess.run(["driftless", "devices", "--json"], capture_output=True, text=True).stdout:
+        phases.skip("the GPU tests", "there is no GPU and no software renderer (apt-get install mesa-vulkan-drivers)")
+        return
+    phases.run("GPU unit tests", cargo_test("--lib", *GPU_TESTS))
+    # A software renderer needs all the CPU time that it can get.
+    phases.run("GPU sessions", cargo_test("--test end_to_end", "devices::", "--test-threads=1"))
+
+
+def computing_tests(phases: Phases, has_python: bool) -> None:
+    """Real processes wait much of the time. These tests get the cores then, and never at their expense."""
+    idle = ["chrt", "--idle", "0"] if needs.succeeds("chrt", "--idle", "0", "true") else ["nice", "-n", "19"]
+    simulations = cargo_test("--test mutants --test worlds --test outside", "--test-threads=4")
+    phases.run("simulations and models", [*idle, *simulations], in_background=True)
+    phases.run("API examples", [*idle, *cargo_test("--doc")], in_background=True)
+    if has_python:
+        phases.run("mypy", [*idle, PYTHON / "mypy"], in_background=True)
+
+
+def all_tests(phases: Phases, has_python: bool) -> None:
+    with ThreadPoolExecutor() as pool:
+        computing = pool.submit(computing_tests, phases, has_python)
+        unit_tests(phases)
+        gpu_tests(phases)
+        pytest = [PYTHON / "pytest", "-m", "not long", "-rfEs"]
+        python = pool.submit(lambda: has_python and phases.run("Python tests", pytest, in_background=True))
+        end_to_end = cargo_test("--test end_to_end", "--skip=devices::", "--test-threads=3")
+        phases.run("end-to-end tests", [*needs.user_namespace(), *end_to_end])
+    computing.result()
+    python.result()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="./test", description=__doc__, epilog="`./test long` runs what takes hours.")
+    parser.add_argument("mode", nargs="?", choices=["quick"], help="only the lints and the fast tests")
+    is_quick, phases = parser.parse_args().mode == "quick", Phases()
+
+    needs.require_compilers()
+    if needs.IS_LINUX:
+        needs.provide_packages()
+    else:
+        phases.skip("power cuts, full disks, pipes, the service and desktops", "these tests are for Linux")
+    if problem := needs.python_problem():
+        print(f"test: Python's lints and tests will be skipped, because {problem}", flush=True)
+        phases.skip("ruff, mypy and the Python package's tests", problem)
+
+    os.environ["PATH"] = os.pathsep.join([str(TARGET / "debug"), os.environ["PATH"]])
+    wrapper = str(ROOT / "tests/rustc-wrapper")
+    os.environ.update(CARGO_INCREMENTAL="0", DRIFTLESS_IS_BUILT="1", RUSTC_WORKSPACE_WRAPPER=wrapper)
+    if not lint_and_build(phases, not problem, is_quick):
+        phases.skip("all tests", "an earlier phase failed")
+    elif is_quick:
+        unit_tests(phases)
+        phases.run("documents and layers", cargo_test("--test end_to_end", *QUICK_TESTS))
+    else:
+        all_tests(phases, not problem)
+    sys.exit(0 if phases.summarize(skips_fail=needs.IS_CI) else 1)
+
+
+if __name__ == "__main__":
+    # Ctrl-C reaches the running commands too. The default action keeps other threads from starting further ones.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    main()

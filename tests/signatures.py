@@ -1,0 +1,155 @@
+"""Compares the library crates' public signatures with those of a released commit: signatures.py COMMIT FOLDER.
+
+It reads rustdoc's JSON, and names a type by a public path that both versions have. So items may move between modules
+and crates as long as their old paths are re-exported, which tools that compare where items are defined would report.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from needs import ROOT, TARGET
+
+Json = dict[str, Any]
+# A crate's name, and an item's number in it.
+Id = tuple[str, str]
+TYPES = ("struct", "enum", "trait", "type_alias")
+# Stable Rust cannot name these traits.
+UNSTABLE = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
+# Fields of rustdoc's JSON that list members, which are compared one by one, or that are no part of a signature.
+IGNORED = {"impls", "implementations", "items", "variants", "kind", "const", "expr", "value", "has_body"}
+IGNORED |= {"has_stripped_variants", "discriminant", "is_const"}
+
+
+class Api:
+    def __init__(self, crates: dict[str, Json]) -> None:
+        self.crates = crates
+        self.defined = {
+            (entry["kind"], *entry["path"]): (name, number)
+            for name, crate in crates.items()
+            for number, entry in crate["paths"].items()
+            if entry["crate_id"] == 0 and number in crate["index"]
+        }
+        self.public: dict[str, Id] = {}
+        for name, crate in crates.items():
+            self.walk((name, str(crate["root"])), name, ())
+        self.names: dict[Id, str] = {}
+
+    def item(self, id: Id) -> tuple[str, str, Any]:
+        """An item's name, kind and details."""
+        item = self.crates[id[0]]["index"][id[1]]
+        ((kind, details),) = item["inner"].items()
+        return item["name"], kind, details
+
+    def resolve(self, crate: str, number: int) -> Id | None:
+        """Finds an item in the crate that defines it, through any plain alias. Other projects' items are not found."""
+        id, entry = (crate, str(number)), self.crates[crate]["paths"].get(str(number))
+        if entry and entry["crate_id"] != 0:
+            id = self.defined.get((entry["kind"], *entry["path"]), (crate, ""))
+        if id[1] not in self.crates[id[0]]["index"]:
+            return None
+        _, kind, details = self.item(id)
+        target = details["type"].get("resolved_path") if kind == "type_alias" else None
+        return self.resolve(id[0], target["id"]) if target and not target["args"] else id
+
+    def walk(self, module: Id, prefix: str, parents: tuple[Id, ...]) -> None:
+        for number in self.item(module)[2].get("items", []) if module not in parents else []:
+            name, kind, details = self.item((module[0], str(number)))
+            is_use = kind == "use"
+            if not (id := self.resolve(module[0], details["id"] if is_use else number)):
+                continue
+            path, kind = f"{prefix}::{details['name'] if is_use else name}", self.item(id)[1]
+            if is_use and details["is_glob"]:
+                self.walk(id, prefix, (*parents, module))
+            elif kind == "module":
+                self.walk(id, path, (*parents, module))
+            else:
+                self.public[path] = id
+
+    def describe(self, crate: str, value: Any, owner: str) -> Any:
+        """A signature without parameter names and rustdoc's numbers."""
+        if isinstance(value, list):
+            return [self.describe(crate, one, owner) for one in value]
+        if not isinstance(value, dict):
+            return value
+        if value == {"generic": "Self"}:
+            return {"resolved_path": [owner, None]}
+        if "id" in value and "path" in value:
+            defined = "::".join(self.crates[crate]["paths"].get(str(value["id"]), {}).get("path", [value["path"]]))
+            id = self.resolve(crate, value["id"])
+            return [self.names.get(id, defined) if id else defined, self.describe(crate, value["args"], owner)]
+        if "is_c_variadic" in value:
+            value = {"inputs": [kind for _, kind in value["inputs"]], "output": value["output"]}
+        return {key: self.describe(crate, one, owner) for key, one in value.items() if key not in IGNORED}
+
+    def signatures(self, id: Id, path: str, owner: str) -> Iterator[tuple[str, Any]]:
+        """Those of an item, and of its fields, variants, methods and implemented traits."""
+        crate, (_, kind, details) = id[0], self.item(id)
+        yield path, [kind, self.describe(crate, details, owner)]
+        members = [*details.get("variants", []), *details.get("items", [])] if kind in TYPES else []
+        if kind == "trait":
+            functions = [self.item((crate, str(number))) for number in members]
+            yield f"{path} requires", sorted(name for name, _, one in functions if not one.get("has_body", True))
+        if kind in ("struct", "variant") and isinstance(details["kind"], dict):
+            (fields,) = details["kind"].values()
+            members += fields["fields"] if isinstance(fields, dict) else fields
+        for number in details.get("impls", []) if kind in TYPES else []:
+            block = self.item((crate, str(number)))[2]
+            if not block["trait"]:
+                members += block["items"]
+            elif not (block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in UNSTABLE):
+                yield f"{path} implements {self.describe(crate, block['trait'], owner)}", True
+        for member in ((crate, str(number)) for number in members if number is not None):
+            name, member_kind, _ = self.item(member)
+            yield from self.signatures(member, f"{path}{'.' if member_kind == 'struct_field' else '::'}{name}", owner)
+
+
+def differences(old: Api, new: Api) -> list[str]:
+    found, count = [f"{path} is gone" for path in old.public if path not in new.public], 0
+    common = sorted(old.public.keys() & new.public.keys())
+    for api in (old, new):
+        api.names = {api.public[path]: path for path in common}
+    for pair, path in {(old.public[path], new.public[path]): path for path in common}.items():
+        before, after = dict(old.signatures(pair[0], path, path)), dict(new.signatures(pair[1], path, path))
+        count += len(before)
+        changed = (name for name in before if before[name] != after.get(name))
+        found += [f"{name}\n  was {before[name]}\n  is {after.get(name, 'gone')}" for name in changed]
+    print(f"{count} signatures under {len(old.public)} public paths, {len(found)} differences")
+    return found
+
+
+def document(checkout: Path, target: Path) -> Api:
+    # Only rustdoc gets the variable that allows its JSON, since it would make cargo rebuild the dependencies.
+    rustdoc, options = target / "rustdoc-json", "-Z unstable-options --output-format json --document-hidden-items"
+    target.mkdir(parents=True, exist_ok=True)
+    rustdoc.write_text(f'#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc {options} --cap-lints allow "$@"\n')
+    rustdoc.chmod(0o755)
+    for stale in target.glob("doc/*.json"):
+        stale.unlink()
+    # Without its pages in HTML, cargo never takes a crate's documentation for up to date.
+    for page in target.glob("doc/*/index.html"):
+        page.unlink()
+    command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--target-dir", str(target)]
+    subprocess.run(command, cwd=checkout, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=True)
+    files = (file for file in target.glob("doc/*.json") if file.stem != "driftless_tests")
+    return Api({file.stem: json.loads(file.read_text()) for file in files})
+
+
+def main() -> None:
+    commit, folder = sys.argv[1], Path(sys.argv[2])
+    folder.mkdir(exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    subprocess.run(["tar", "-xf", "-"], input=archive, cwd=folder, check=True)
+    # The two versions share the compiled dependencies. Their own crates differ in their version numbers.
+    old, new = document(folder, TARGET), document(ROOT, TARGET)
+    if not old.public:
+        sys.exit("rustdoc described no public item")
+    sys.exit("\n".join(differences(old, new)) or 0)
+
+
+if __name__ == "__main__":
+    main()
