@@ -18,6 +18,9 @@ jobs:
       # As root it installs what it needs, and can create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" ./test
 
+  advisories:
+    uses: ./.github/workflows/advisories.yml
+
   build:
     strategy:
       fail-fast: false
@@ -60,7 +63,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [test, try]
+    needs: [advisories, test, try]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
