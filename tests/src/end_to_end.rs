@@ -38,9 +38,10 @@
 //! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
 //! | `bad_input` | every wrong file, word and port has an error of its own |
-//! | `documents` | their commands run as they stand there; their links and paths exist |
+//! | `documents` | their commands run, and so do those of earlier releases; their links and paths exist; the README's figures are the manual's |
 //! | `terminal` | output that is lost, a hang-up, commands to paste, units |
 //! | `released_paths`, `released_e85b8a00` | no process: what the library crates offered is still there, and no exhaustive type has grown |
+//! | `released_engine` | an engine of fad18c7e trains on under a scaled learning rate |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
 #![allow(unreachable_pub, reason = "a program has no public API")]
@@ -75,6 +76,8 @@ mod real_and_simulated;
 #[rustfmt::skip]
 #[path = "released/e85b8a00.rs"]
 mod released_e85b8a00;
+#[path = "released/engine.rs"]
+mod released_engine;
 mod released_paths;
 mod restricted_networks;
 mod same_settings;
@@ -84,6 +87,7 @@ mod sole_voter;
 mod succession;
 mod terminal;
 mod two_machines;
+#[cfg(target_os = "linux")]
 mod unread_output;
 mod verify;
 mod volunteers;

@@ -1,5 +1,7 @@
 //! Renders the clap definitions as one Markdown page: the command reference, `docs/reference/commands.md`.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
@@ -10,19 +12,21 @@ This page is generated from the definitions behind `--help`. Do not edit it: cha
 [Output, units and exit codes](events.md) are described separately.
 ";
 
+/// For each argument's row, the first command that has it. Later commands link to that one.
+type Described = BTreeMap<String, String>;
+
 /// The reference of `program` and of all its visible subcommands.
 pub(super) fn reference(mut program: Command) -> String {
     // Building fills in what the usage lines need, such as the full name of each subcommand.
     program.build();
-    let mut page = format!("{INTRODUCTION}\n| Command | Purpose |\n|---|---|\n");
-    for command in subcommands(&program) {
-        let name = command.get_name();
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        page += &format!("| [`{name}`](#driftless-{name}) | {} |\n", cell(&about));
-    }
+    let link = |command: &Command| format!("[`{0}`](#driftless-{0})", command.get_name());
+    let mut page =
+        format!("{INTRODUCTION}\n{}\n", subcommands(&program).map(link).collect::<Vec<_>>().join(",\n"));
     page += "\n## Options of every command\n";
-    page += &arguments(program.get_arguments().filter(|argument| argument.is_global_set()));
-    page.extend(subcommands(&program).map(section));
+    page +=
+        &table(program.get_arguments().filter(|argument| argument.is_global_set() && is_visible(argument)));
+    let mut described = Described::new();
+    page.extend(subcommands(&program).map(|command| section(command, &mut described)));
     page
 }
 
@@ -31,7 +35,7 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 }
 
 /// A command's section, followed by those of its subcommands.
-fn section(command: &Command) -> String {
+fn section(command: &Command, described: &mut Described) -> String {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let mut text = format!("\n## {name}\n\n{}\n\n", escaped(about.trim()));
@@ -39,18 +43,37 @@ fn section(command: &Command) -> String {
     for form in usage.trim_start_matches("Usage:").lines() {
         text += &format!("- Usage: `{}`\n", form.trim());
     }
-    text += &arguments(command.get_arguments().filter(|argument| !argument.is_global_set()));
-    text.extend(subcommands(command).map(section));
+    let (mut own, mut shared) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    for argument in
+        command.get_arguments().filter(|argument| !argument.is_global_set() && is_visible(argument))
+    {
+        let first = described.entry(row(argument)).or_insert_with(|| name.to_owned());
+        if first == name {
+            own.push(argument);
+        } else {
+            let flag = argument.get_long().map_or_else(|| argument.to_string(), |long| format!("--{long}"));
+            shared.entry(first.clone()).or_default().push(format!("`{flag}`"));
+        }
+    }
+    for (first, flags) in shared {
+        text += &format!("- As for [`{first}`](#{}): {}\n", first.replace(' ', "-"), flags.join(", "));
+    }
+    text += &table(own.into_iter());
+    text.extend(subcommands(command).map(|command| section(command, described)));
     text
 }
 
-/// A table of the visible arguments, or nothing if there are none.
-fn arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let visible = arguments.filter(|argument| !argument.is_hide_set() && argument.get_id() != "help");
-    let row = |argument: &Arg| {
-        format!("| `{}` | {} |\n", argument.to_string().replace('|', "\\|"), cell(&description(argument)))
-    };
-    let rows: String = visible.map(row).collect();
+fn is_visible(argument: &Arg) -> bool {
+    !argument.is_hide_set() && argument.get_id() != "help"
+}
+
+fn row(argument: &Arg) -> String {
+    format!("| `{}` | {} |\n", argument.to_string().replace('|', "\\|"), cell(&description(argument)))
+}
+
+/// A table of the arguments, or nothing if there are none.
+fn table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+    let rows: String = arguments.map(row).collect();
     if rows.is_empty() { rows } else { format!("\n| Argument | Description |\n|---|---|\n{rows}") }
 }
 
@@ -93,6 +116,18 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_option_is_described_again_only_if_it_differs() {
+        let command = |(name, help): (&'static str, &'static str)| {
+            Command::new(name).arg(Arg::new("up").long("up").help(help))
+        };
+        let commands = [("new", "A limit"), ("join", "A limit"), ("plan", "A forecast")].map(command);
+        let page = reference(Command::new("driftless").subcommands(commands));
+        for once in ["A limit", "A forecast", "- As for [`driftless new`](#driftless-new): `--up`"] {
+            assert_eq!(page.matches(once).count(), 1, "{page}");
+        }
+    }
 
     #[test]
     fn visible_arguments_become_rows_and_hidden_ones_do_not() {

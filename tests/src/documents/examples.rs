@@ -1,0 +1,184 @@
+//! Runs the commands in the documents' code blocks.
+
+use std::process::{Command, Stdio};
+
+use driftless_compute::TINY_SHAKESPEARE;
+use driftless_tests::peers::program::{Outcome, Running, path};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{documents, read, root};
+use crate::adapters::{chats, write_model};
+
+/// The pages whose commands need nothing but a clone.
+const FIRST_PAGES: [&str; 2] = ["README.md", "docs/start/first-session.md"];
+
+/// The lines of code blocks that call one of our programs, as words.
+fn commands(text: &str) -> Vec<Vec<String>> {
+    let lines = text.split("```").skip(1).step_by(2).flat_map(str::lines);
+    let lines = lines.map(|line| line.replace("cargo run --release --", "driftless"));
+    lines.filter(|line| line.starts_with("driftless")).map(|line| shlex::split(&line).unwrap()).collect()
+}
+
+/// A session's creator and a joiner, each with a data folder, and the files that the documents mention.
+struct Reader {
+    creator: Option<Running>,
+    joiner: Option<Running>,
+    folder: TempDir,
+    /// Whether the invitation that `new` prints is saved as `invitation.txt`, as most pages tell their reader to do.
+    saves_invitation: bool,
+}
+
+impl Reader {
+    /// Has only the repository's own datasets.
+    fn in_bare_clone() -> Reader {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(root().join("compute"), folder.path().join("compute")).unwrap();
+        Reader { creator: None, joiner: None, folder, saves_invitation: false }
+    }
+
+    fn with_own_files() -> Reader {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        std::fs::write(at("plays.txt"), &TINY_SHAKESPEARE[..200_000]).unwrap();
+        std::fs::write(at("other.txt"), &TINY_SHAKESPEARE[200_000..204_000]).unwrap();
+        std::fs::write(at("chats.jsonl"), chats(600)).unwrap();
+        std::fs::copy(root().join("tables/src/tests/data/patients.xlsx"), at("patients.xlsx")).unwrap();
+        let row = |at: usize| {
+            format!(
+                "{},{},5.1,{},2024-03-15,{}\n",
+                40 + at,
+                100 + at,
+                ["F", "M"][at % 2],
+                ["no", "yes"][at / 20]
+            )
+        };
+        let rows: String = (0..40).map(row).collect();
+        for table in ["ours.csv", "others.csv", "new.csv"] {
+            std::fs::write(at(table), format!("age,systolic_bp,cholesterol,sex,admitted,readmitted\n{rows}"))
+                .unwrap();
+        }
+        for model in ["distilgpt2", "smollm2"] {
+            std::fs::create_dir(at(model)).unwrap();
+            write_model(&at(model));
+        }
+        Reader { creator: None, joiner: None, folder, saves_invitation: true }
+    }
+
+    fn program(&self, who: &str) -> Command {
+        let (mut command, folder) = (Command::new(path()), self.folder.path());
+        command
+            .current_dir(folder)
+            .envs(["XDG_DATA_HOME", "HOME"].map(|name| (name, folder.join(who))))
+            .stdin(Stdio::null());
+        command
+    }
+
+    /// Replaces the documents' placeholders for the joiner's key.
+    fn filled(&self, word: &str) -> String {
+        match word {
+            "5b0e..." | "5b0e21aa" => Outcome::of(self.program("joiner").args(["--json", "identity"]))
+                .object()["key"]
+                .as_str()
+                .unwrap()
+                .into(),
+            _ => word.into(),
+        }
+    }
+
+    /// Runs a page's commands of `driftless` in order, and returns their number.
+    fn follows(mut self, text: &str) -> usize {
+        let mut commands = commands(text);
+        commands.retain(|words| words[0] == "driftless");
+        for (index, words) in commands.iter().enumerate() {
+            self.types(&words[1..], index + 1 == commands.len());
+        }
+        commands.len()
+    }
+
+    /// Runs one command. A node runs until the next `new` or `run`, and a demo until its first block; every other
+    /// command must succeed. If `is_last` is false, a new session first gets a block for later commands to read.
+    fn types(&mut self, words: &[String], is_last: bool) {
+        println!("driftless {}", words.join(" "));
+        let mut command = self.program(if words[0] == "join" { "joiner" } else { "creator" });
+        if let [arguments @ .., redirect, file] = words
+            && redirect == ">"
+        {
+            let output = Outcome::of(command.args(arguments)).done();
+            return std::fs::write(self.folder.path().join(file), output).unwrap();
+        }
+        command.arg("--json").args(words.iter().map(|word| self.filled(word)));
+        match words[0].as_str() {
+            "demo" => {
+                let mut demo = Running::of(&mut command);
+                demo.event("block");
+                stop(Some(demo));
+            }
+            "join" => drop(self.joiner.insert(Running::of(&mut command)).event("joined")),
+            "new" | "run" => {
+                [self.joiner.take(), self.creator.take()].into_iter().for_each(stop);
+                let creator = self.creator.insert(Running::of(&mut command));
+                if words[0] == "new" && self.saves_invitation {
+                    let created = creator.event("founded");
+                    std::fs::write(
+                        self.folder.path().join("invitation.txt"),
+                        created["invitation"].as_str().unwrap(),
+                    )
+                    .unwrap();
+                }
+                if !is_last {
+                    let is_ready =
+                        |line: &Value| line["event"] == "block" || line["wait"]["matter"] == "beginning";
+                    creator.until("a block, or a wait for other sites", is_ready);
+                }
+            }
+            _ => {
+                if let Some(creator) = self.creator.as_mut().filter(|_| words.contains(&"--best".into())) {
+                    creator.event("validated");
+                }
+                Outcome::of(&mut command).done();
+            }
+        }
+    }
+}
+
+fn stop(running: Option<Running>) {
+    if let Some(mut running) = running {
+        running.signal(libc::SIGINT);
+        running.wait();
+    }
+}
+
+#[test]
+fn the_readme_and_the_tutorial_work_in_a_bare_clone() {
+    for page in FIRST_PAGES {
+        assert!(Reader::in_bare_clone().follows(&read(page)) >= 4, "{page}");
+    }
+}
+
+#[test]
+fn every_command_of_driftless_runs_as_written() {
+    for (page, text) in documents() {
+        if !FIRST_PAGES.iter().any(|first| page == root().join(first)) {
+            println!("{}", page.display());
+            Reader::with_own_files().follows(&text);
+        }
+    }
+}
+
+#[test]
+fn the_command_lines_of_earlier_releases_still_work() {
+    for release in include_str!("../released/commands.md").split("\n## ").skip(1) {
+        assert!(Reader::with_own_files().follows(release) >= 5, "{release}");
+    }
+}
+
+/// These take minutes to hours, or never end. A trailing `--help` succeeds only if everything before it parses.
+#[test]
+fn the_other_programs_understand_their_commands() {
+    for words in
+        documents().iter().flat_map(|(_, text)| commands(text)).filter(|words| words[0] != "driftless")
+    {
+        Outcome::of(Command::new(path().with_file_name(&words[0])).args(&words[1..]).arg("--help")).done();
+    }
+}
