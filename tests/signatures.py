@@ -18,8 +18,8 @@ Json = dict[str, Any]
 # A crate's name, and an item's number in it.
 Id = tuple[str, str]
 TYPES = ("struct", "enum", "trait", "type_alias")
-# Stable Rust cannot name these traits.
-UNSTABLE = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
+# Programs cannot call `Drop`, and stable Rust cannot name the other traits.
+INTERNAL = ("Drop", "Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 # Fields of rustdoc's JSON that list members, which are compared one by one, or that are no part of a signature.
 IGNORED = {"impls", "implementations", "items", "variants", "kind", "const", "expr", "value", "has_body"}
 IGNORED |= {"has_stripped_variants", "discriminant", "is_const"}
@@ -101,7 +101,7 @@ class Api:
             block = self.item((crate, str(number)))[2]
             if not block["trait"]:
                 members += block["items"]
-            elif not (block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in UNSTABLE):
+            elif not (block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in INTERNAL):
                 yield f"{path} implements {self.describe(crate, block['trait'], owner)}", True
         for member in ((crate, str(number)) for number in members if number is not None):
             name, member_kind, _ = self.item(member)
