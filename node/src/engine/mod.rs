@@ -2,6 +2,7 @@
 
 mod calibration;
 pub(crate) mod data;
+pub(crate) mod detached;
 pub mod device;
 mod encoding;
 mod estimate;

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::Sender;
 
 use super::prepared::{Prepared, entropy};
 use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
+use crate::engine::detached::open_copies;
 use crate::engine::device::Compute;
 use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
 use crate::engine::table::TableReader;
@@ -103,6 +104,12 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
     let files = folder::data_paths(charter, &reader)?;
     let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
     let data = data_in(&prepared.folder, charter, &files, tokenizer.as_deref())?;
+    // With a tokenizer, only the session's own cache of tokens stays mapped.
+    if charter.manifest.data.is_private() && charter.manifest.model.is_of_texts() && tokenizer.is_none() {
+        let scratch = prepared.folder.path().join("text-copies");
+        let copied = open_copies(&files, &scratch, |copies| data_in(&prepared.folder, charter, copies, None));
+        return Ok((copied.unwrap_or(data), files));
+    }
     Ok((data, files))
 }
 
