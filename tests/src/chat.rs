@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use driftless_tests::peers::program::{Outcome, Running, path, run, text};
+use driftless_tests::peers::program::{Running, path, run, text};
 use serde_json::{Value, json};
 
 use crate::adapters::{chats, write_model};
@@ -72,6 +72,8 @@ fn a_model_that_does_not_fit_is_refused_before_its_weights_are_read() {
     fs::write(folder.path().join("model/config.json"), config.to_string()).unwrap();
     let new = "ulimit -d 8000000; \"$0\" new t --dir d --from model --data text.txt --lora --no-upnp --listen 127.0.0.1:0";
     let mut shell = Command::new("sh");
-    Outcome::of(shell.current_dir(folder.path()).args(["-c", new]).arg(path()))
-        .refused(1, &["does not fit", "--base-bits 4"]);
+    driftless_tests::peers::program::Outcome::of(
+        shell.current_dir(folder.path()).args(["-c", new]).arg(path()),
+    )
+    .refused(1, &["does not fit", "--base-bits 4"]);
 }
