@@ -372,16 +372,36 @@ fn a_successor_stays_closed_and_keeps_learning() {
 }
 
 #[test]
-fn a_folder_under_rules_6_is_verified_and_continued() {
-    let (inputs, old) = (Inputs::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("data/rules-6-table"));
-    assert!(
-        Command::new("cp").arg("-r").args([&old, &inputs.0.path().join("old")]).status().unwrap().success()
-    );
-    inputs.run("D", "verify old --replay").done();
-    // As the release that created it printed them.
-    let evaluated = inputs.run("D", "eval old --json").object();
-    assert_eq!(evaluated["digest"], "83f28350574740e1f9ca450a4a50827975489c381ff7ff18b28ad64800ebb4f7");
-    assert!((evaluated["loss"].as_f64().unwrap() - 0.655_321_52).abs() < 1e-6, "{evaluated}");
-    inputs.run("D", &format!("new next --from old --stop-at 4000 {NODE}")).done();
-    assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < 0.655_321_52);
+fn folders_under_rules_6_and_7_are_verified_and_continued() {
+    // The digest and the loss are as the release that created the folder printed them.
+    for (name, end, digest, loss) in [
+        (
+            "rules-6-table",
+            "--stop-at 4000",
+            "83f28350574740e1f9ca450a4a50827975489c381ff7ff18b28ad64800ebb4f7",
+            0.655_321_52,
+        ),
+        (
+            "rules-7-text",
+            "--stop-at 30000 --tokens 30000",
+            "0f6262486981ee3738e331f46346e6d751b3f02eae3c9226b1d5bc826e6732ba",
+            3.216_597_35,
+        ),
+    ] {
+        let (inputs, old) = (Inputs::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name));
+        assert!(
+            Command::new("cp")
+                .arg("-r")
+                .args([&old, &inputs.0.path().join("old")])
+                .status()
+                .unwrap()
+                .success()
+        );
+        inputs.run("D", "verify old --replay").done();
+        let evaluated = inputs.run("D", "eval old --json").object();
+        assert_eq!(evaluated["digest"], digest);
+        assert!((evaluated["loss"].as_f64().unwrap() - loss).abs() < 1e-6, "{evaluated}");
+        inputs.run("D", &format!("new next --from old {end} {NODE}")).done();
+        assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);
+    }
 }
