@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static ENDING: AtomicBool = AtomicBool::new(false);
 
 /// Cancels all current and future CPU passes in this process, which then fail with [`EngineError::Ending`]. Parameters
-/// and optimizer state stay as they were and can still be saved. This cannot be undone.
+/// and optimizer state can still be saved, though a step of Muon may have updated only some matrices. This cannot be undone.
 pub fn give_up() {
     ENDING.store(true, Ordering::Relaxed);
 }

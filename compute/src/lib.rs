@@ -67,6 +67,8 @@ pub use data::{
 };
 pub use ending::{give_up, give_up as cancel_passes};
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
+#[doc(hidden)]
+pub use gpu::allow_cooperative_matrices;
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
 pub use model::{

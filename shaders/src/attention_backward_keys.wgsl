@@ -26,6 +26,10 @@ fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) disp
     for (var head = id.y * SHARING; head < (id.y + 1u) * SHARING; head++) {
         let kept = (id.z * HEADS + head) * LENGTH;
         for (var start = first; start < LENGTH; start += 4u * LANES) {
+            if firsts[sequence + start] >= first + 4u * GROUPS {
+                // These and all further queries belong to later packed sequences.
+                break;
+            }
             let queries = Rows(QKV, start, head * D4);
             let output_rows = Rows(OUTPUT_GRADIENTS, start, head * D4);
             let query = start + 4u * lane;

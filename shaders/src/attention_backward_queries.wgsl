@@ -49,7 +49,7 @@ fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) disp
     );
 
     var gradients = array<mat4x4<f32>, PARTS>();
-    for (var start = 0u; start < min(first + 4u * GROUPS, LENGTH); start += 4u * LANES) {
+    for (var start = first_keys(first); start < min(first + 4u * GROUPS, LENGTH); start += 4u * LANES) {
         let keys = Rows(QKV, start, KEYS + head / SHARING * D4);
         let values = Rows(QKV, start, VALUES + head / SHARING * D4);
         let key = start + 4u * lane;

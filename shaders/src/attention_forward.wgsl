@@ -53,7 +53,7 @@ fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) disp
     var largest = vec4<f32>(HIDDEN);
     var sum = vec4<f32>();
     var weighted = array<mat4x4<f32>, PARTS>();
-    for (var key = 0u; key < min(first + 4u * GROUPS, LENGTH); key += 4u * LANES) {
+    for (var key = first_keys(first); key < min(first + 4u * GROUPS, LENGTH); key += 4u * LANES) {
         let shared_head = head / SHARING * D4;
         let products = multiply(queries, Rows(0u, key, KEYS + shared_head));
         let scores = hide(products * SCALE, first + 4u * group, key + 4u * lane);

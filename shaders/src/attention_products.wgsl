@@ -58,6 +58,11 @@ fn firsts_of(query: u32) -> vec4<u32> {
     return vec4<u32>(firsts[at.x], firsts[at.y], firsts[at.z], firsts[at.w]);
 }
 
+/// Where the first tile of keys begins that the queries from `query` on attend to. Later queries never look further back.
+fn first_keys(query: u32) -> u32 {
+    return firsts[sequence + query] / (4u * LANES) * (4u * LANES);
+}
+
 /// Which of four keys from `key` on are masked for a query that attends to the positions from `first` to its own.
 fn masked(first: u32, query: u32, key: u32) -> vec4<bool> {
     let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);

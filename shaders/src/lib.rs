@@ -11,17 +11,15 @@
 //!   *epilogues*. Softmax, loss and gradient are one kernel, and so are clipping and AdamW.
 //! - Sums have a fixed order, with or without subgroup operations, and there are no float atomics.
 //! - Bounds checks are on in debug builds and tests, and off in release builds.
-//!
-//! Two optimizations are missing. Cooperative matrices are not used, because wgpu calls them experimental. And the
-//! gradient of a very small weight over very many rows has too few tiles to fill a large GPU, because the depth is not
-//! split across workgroups.
+//! - A product has several kernels, of which a tuner picks the fastest: three tile sizes in f32 and one on matrix units. Each
+//!   can split its depth across workgroups, if there are too few tiles to fill the GPU.
 //!
 //! # Example
 //!
-//! A product with a fused bias consists of the product's source and an epilogue:
+//! A product with a fused bias consists of the product's sources and an epilogue:
 //!
 //! ```
-//! let source = [driftless_shaders::MATMUL, driftless_shaders::EPILOGUE_BIAS].concat();
+//! let source = [driftless_shaders::PRODUCT, driftless_shaders::MATMUL, driftless_shaders::EPILOGUE_BIAS].concat();
 //! assert!(source.contains("@compute"));
 //! ```
 
@@ -34,6 +32,7 @@ macro_rules! kernels {
 kernels! {
     ACCUMULATE: "accumulate.wgsl",
     ADAMW: "adamw.wgsl",
+    ADD_PARTIALS: "add_partials.wgsl",
     ATTENTION_BACKWARD: "attention_backward.wgsl",
     ATTENTION_BACKWARD_KEYS: "attention_backward_keys.wgsl",
     ATTENTION_BACKWARD_QUERIES: "attention_backward_queries.wgsl",
@@ -43,6 +42,7 @@ kernels! {
     ATTENTION_PRODUCTS: "attention_products.wgsl",
     CLEAR: "clear.wgsl",
     COLUMN_SUMS: "column_sums.wgsl",
+    COOPERATIVE: "cooperative.wgsl",
     COUNT: "count.wgsl",
     CROSS_ENTROPY: "cross_entropy.wgsl",
     DIFFERENCE: "difference.wgsl",
@@ -73,7 +73,9 @@ kernels! {
     LANES_SUMS: "lanes_sums.wgsl",
     LARGEST: "largest.wgsl",
     MATMUL: "matmul.wgsl",
+    MATMUL_COOPERATIVE: "matmul_cooperative.wgsl",
     MERGE: "merge.wgsl",
+    MIRROR: "mirror.wgsl",
     MUON_BEGIN: "muon_begin.wgsl",
     MUON_END: "muon_end.wgsl",
     MUON_SCALE: "muon_scale.wgsl",
@@ -88,6 +90,7 @@ kernels! {
     PERTURB: "perturb.wgsl",
     POSITIONS: "positions.wgsl",
     POSITIONS_BACKWARD: "positions_backward.wgsl",
+    PRODUCT: "product.wgsl",
     SGD: "sgd.wgsl",
     SQUARES: "squares.wgsl",
     SWIGLU: "swiglu.wgsl",

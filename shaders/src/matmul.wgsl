@@ -1,13 +1,4 @@
-// One tile of a matrix product (M, N) = a b, accumulated in f32. An epilogue from a separate file stores the result.
-// Over 95% of a training step's arithmetic is here.
-//
-// Operands are vectors of four, with A_VECTORS or B_VECTORS in a stored row and A_SIZE or B_SIZE in a matrix. If
-// A_DEEP or B_DEEP is 1, the vectors run along the depth K: a is (M, K), and b is (N, K). Otherwise a is (K, M), and b
-// is (K, N). `load_a` and `load_b` widen operands that are stored in f16. Workgroup z computes product z of BATCH,
-// whose matrices follow those of z - 1.
-//
-// If b runs along the depth, its first PAIRED rows become columns in pairs: within each SPAN rows, vector i holds rows
-// 2i and 2i + 1 and the two that are half a span later. An epilogue then finds both halves of a pair in one vector.
+// One tile of a matrix product (product.wgsl) in f32. Over 95% of a training step's arithmetic is here.
 //
 // 256 invocations compute a tile of SIDE x SIDE. With 128 each has four 4 x 4 blocks, with 64 it has one, and with 32
 // four invocations split the depth of one block. Tiles of 64 and 128 accumulate in the order of K, so they give the
@@ -17,15 +8,11 @@
 // These reads have no branch around them, because Mesa's compiler would then wait for each one.
 
 const THREADS: u32 = 256u;
-// The vectors along a tile's side, and the number of invocations.
-const QUADS: u32 = SIDE / 4u;
+// The invocations along a tile's side.
 const ACROSS: u32 = min(QUADS, 16u);
 const SHARED_BY: u32 = THREADS / (ACROSS * ACROSS);
 const DEPTH: u32 = 4u * THREADS / SIDE;
 const DEEP: u32 = DEPTH / 4u;
-
-@group(0) @binding(0) var<storage, read> a: array<stored_a>;
-@group(0) @binding(1) var<storage, read> b: array<stored_b>;
 
 // Two parts of a, then two of b. Double buffering needs only one barrier per part, and the 16 KiB fit every device. A
 // part is (DEEP, 4, QUADS) vectors: 4 x 4 blocks as they are stored, in the order of their depth.
@@ -37,28 +24,28 @@ fn spread(quad: u32, vector: u32, deep: u32) -> u32 {
     return vector ^ (deep * quad * (8u / DEEP));
 }
 
-// Four vectors in the order of the depth. Transposing a block is free, because it only renames registers.
-fn block(part: u32, quad: u32, vector: u32, deep: u32) -> mat4x4f {
-    let first = part + quad * SIDE + spread(quad, vector, deep);
+// A block of b: four vectors in the order of the depth. Transposing it is free, because that only renames registers.
+fn block(first: u32) -> mat4x4f {
     let stored = mat4x4f(parts[first], parts[first + QUADS], parts[first + 2u * QUADS], parts[first + 3u * QUADS]);
-    if deep == 1u {
+    if B_DEEP == 1u {
         return transpose(stored);
     }
     return stored;
 }
 
-fn add_product(sum: mat4x4f, a: vec4f, b: vec4f) -> mat4x4f {
-    return mat4x4f(
-        fma(vec4f(a.x), b, sum[0]),
-        fma(vec4f(a.y), b, sum[1]),
-        fma(vec4f(a.z), b, sum[2]),
-        fma(vec4f(a.w), b, sum[3]),
-    );
+fn step_of_block(first: u32, k: u32) -> vec4f {
+    if B_DEEP == 1u {
+        return block(first)[k];
+    }
+    return parts[first + k * QUADS];
 }
 
-fn add_products(sum: mat4x4f, a: mat4x4f, b: mat4x4f) -> mat4x4f {
-    let half = add_product(add_product(sum, a[0], b[0]), a[1], b[1]);
-    return add_product(add_product(half, a[2], b[2]), a[3], b[3]);
+fn add_outer(sum: mat4x4f, a: vec4f, b: vec4f) -> mat4x4f {
+    return mat4x4f(fma(a.xxxx, b, sum[0]), fma(a.yyyy, b, sum[1]), fma(a.zzzz, b, sum[2]), fma(a.wwww, b, sum[3]));
+}
+
+fn add_row(sum: vec4f, a: vec4f, b: mat4x4f) -> vec4f {
+    return fma(a.wwww, b[3], fma(a.zzzz, b[2], fma(a.yyyy, b[1], fma(a.xxxx, b[0], sum))));
 }
 
 // An invocation's accumulators: blocks half a tile apart. Small tiles use only the first.
@@ -85,28 +72,54 @@ fn place_of(index: u32) -> Place {
     );
 }
 
+// For an a whose stored vectors are rows.
+fn add_row_of_blocks(sums: ptr<function, Sums>, row: u32, of_a: u32, b0: mat4x4f, b1: mat4x4f) {
+    let a0 = parts[of_a + row * QUADS];
+    (*sums).c00[row] = add_row((*sums).c00[row], a0, b0);
+    if QUADS > ACROSS {
+        (*sums).c01[row] = add_row((*sums).c01[row], a0, b1);
+        let a1 = parts[of_a + ACROSS + row * QUADS];
+        (*sums).c10[row] = add_row((*sums).c10[row], a1, b0);
+        (*sums).c11[row] = add_row((*sums).c11[row], a1, b1);
+    }
+}
+
+// For an a whose stored vectors are steps of the depth.
+fn add_step_of_blocks(sums: ptr<function, Sums>, k: u32, of_a: u32, of_b: u32) {
+    let a0 = parts[of_a + k * QUADS];
+    let b0 = step_of_block(of_b, k);
+    (*sums).c00 = add_outer((*sums).c00, a0, b0);
+    if QUADS > ACROSS {
+        let b1 = step_of_block(of_b + ACROSS, k);
+        (*sums).c01 = add_outer((*sums).c01, a0, b1);
+        let a1 = parts[of_a + ACROSS + k * QUADS];
+        (*sums).c10 = add_outer((*sums).c10, a1, b0);
+        (*sums).c11 = add_outer((*sums).c11, a1, b1);
+    }
+}
+
+// a is read one vector at a time, since whole blocks of both operands do not fit into 128 registers beside the sums.
 fn add_part(before: Sums, part: u32, at: Place) -> Sums {
     var sums = before;
     for (var i = 0u; i < DEEP / SHARED_BY; i++) {
         let quad = at.share * (DEEP / SHARED_BY) + i;
-        let a0 = block(part, quad, at.down, A_DEEP);
-        let b0 = block(OF_B + part, quad, at.right, B_DEEP);
-        sums.c00 = add_products(sums.c00, a0, b0);
-        if QUADS > ACROSS {
-            let b1 = block(OF_B + part, quad, at.right + ACROSS, B_DEEP);
-            sums.c01 = add_products(sums.c01, a0, b1);
-            let a1 = block(part, quad, at.down + ACROSS, A_DEEP);
-            sums.c10 = add_products(sums.c10, a1, b0);
-            sums.c11 = add_products(sums.c11, a1, b1);
+        let of_a = part + quad * SIDE + spread(quad, at.down, A_DEEP);
+        let of_b = OF_B + part + quad * SIDE + spread(quad, at.right, B_DEEP);
+        if A_DEEP == 1u {
+            let b0 = block(of_b);
+            let b1 = block(of_b + ACROSS % QUADS);
+            add_row_of_blocks(&sums, 0u, of_a, b0, b1);
+            add_row_of_blocks(&sums, 1u, of_a, b0, b1);
+            add_row_of_blocks(&sums, 2u, of_a, b0, b1);
+            add_row_of_blocks(&sums, 3u, of_a, b0, b1);
+        } else {
+            add_step_of_blocks(&sums, 0u, of_a, of_b);
+            add_step_of_blocks(&sums, 1u, of_a, of_b);
+            add_step_of_blocks(&sums, 2u, of_a, of_b);
+            add_step_of_blocks(&sums, 3u, of_a, of_b);
         }
     }
     return sums;
-}
-
-// An operand's column sums are computed once: b's (SUMS is 1) by the first row of tiles, and a's (2) by the first
-// column. In the result, x selects the tile's columns and y says whether an earlier tile has them.
-fn tile_of_sums(group: vec3u) -> vec2u {
-    return select(group.xy, group.yx, SUMS == 2u);
 }
 
 fn add_columns(before: vec4f, part: u32, group: vec3u, index: u32) -> vec4f {
@@ -127,15 +140,6 @@ struct Source {
     place: u32,
 }
 
-// The stored row for a row or column of the product, of which the first `paired` are in pairs.
-fn stored(place: u32, paired: u32) -> u32 {
-    if place >= paired {
-        return place;
-    }
-    let within = place % SPAN;
-    return place - within + within / 4u * 2u + within % 2u + within / 2u % 2u * (SPAN / 2u);
-}
-
 fn source(index: u32, first: u32, vectors: u32, deep: u32, paired: u32) -> Source {
     if deep == 1u {
         let quad = index % DEEP;
@@ -144,22 +148,6 @@ fn source(index: u32, first: u32, vectors: u32, deep: u32, paired: u32) -> Sourc
         return Source(origin * vectors + quad, DEEP, quad * SIDE + spread(quad, row, deep));
     }
     return Source(index / QUADS * vectors + first / 4u + index % QUADS, DEPTH * vectors, index);
-}
-
-// Reads past a matrix's edge only affect rows and columns that are never stored, so only the end of the array is
-// checked.
-fn a_at(vector: u32) -> vec4f {
-    return load_a(a[min(vector, BATCH * A_SIZE - 1u)]);
-}
-
-fn b_at(vector: u32) -> vec4f {
-    return load_b(b[min(vector, BATCH * B_SIZE - 1u)]);
-}
-
-fn finish_row(batch: u32, row: u32, vector: u32, value: vec4f) {
-    if row < M && vector < N / 4u {
-        finish((batch * M + row) * (N / 4u) + vector, vector, value);
-    }
 }
 
 fn finish_block(batch: u32, row: u32, vector: u32, block: mat4x4f) {
@@ -200,22 +188,17 @@ fn finish_tile(group: vec3u, at: Place, sums: Sums, index: u32) {
     }
 }
 
-fn finish_columns(group: vec3u, total: vec4f, index: u32) {
-    let tile = tile_of_sums(group);
-    let vector = tile.x * QUADS + index;
-    if SUMS != 0u && tile.y == 0u && index < QUADS && vector < select(N, M, SUMS == 2u) / 4u {
-        finish_sums(vector, total);
-    }
-}
-
 @compute @workgroup_size(THREADS)
 fn main(@builtin(workgroup_id) dispatched: vec3u, @builtin(local_invocation_index) index: u32) {
     let group = first_group() + dispatched;
+    if is_skipped(group) {
+        return;
+    }
     let at = place_of(index);
     let of_a = source(index, group.y * SIDE, A_VECTORS, A_DEEP, 0u);
     let of_b = source(index, group.x * SIDE, B_VECTORS, B_DEEP, PAIRED);
-    var a_next = group.z * A_SIZE + of_a.vector;
-    var b_next = group.z * B_SIZE + of_b.vector;
+    var a_next = A_FIRST + group.z * A_STEP + of_a.vector;
+    var b_next = group.z * B_STEP + of_b.vector;
     var part = 0u;
     var sums = Sums();
     var total = vec4f();

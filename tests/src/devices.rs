@@ -47,3 +47,32 @@ fn gpus_are_listed_and_unknown_ones_refused() {
     run(["bench", "--device", "gpu:no such device", "--seconds", "1"]).refused(1, &["no such device", "0: "]);
     run(["bench", "--device", "tpu"]).refused(2, &["auto, cpu, gpu"]);
 }
+
+#[test]
+fn a_report_has_the_device_and_its_kernels_or_the_reason_for_a_failure() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("report.json");
+    let bench = |flags: &str| {
+        run(["bench", "--seconds=0.1", "--report", text(&path)].into_iter().chain(flags.split(' ')))
+    };
+    let read = || serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).unwrap()).unwrap();
+
+    bench("--model gpt:1-1-8-8 --cooperative-matrices false").done();
+    let report = read();
+    assert!(report["gpu"]["driver"].is_string() && report["self_test"] == "passed", "{report}");
+    assert_eq!(report["driftless"]["cooperative_matrices"], "turned off");
+    let kernels = report["driftless"]["kernels"].as_array().unwrap();
+    assert!(
+        kernels
+            .iter()
+            .any(|kernel| kernel["name"] == "attention forward" && kernel["gflops"].as_f64() > Some(0.0))
+    );
+    assert!(
+        report["pytorch"]["tokens_per_second"].is_object() || report["pytorch"]["not_measured"].is_string(),
+        "{report}"
+    );
+
+    bench("--model gpt:1-1-6-8").refused(1, &["multiple of 4"]);
+    assert!(read()["error"].as_str().unwrap().contains("multiple of 4") && read()["self_test"] != "passed");
+    bench("--device cpu").refused(2, &["--report"]);
+}

@@ -1,9 +1,11 @@
 //! The CPU training engine: one model's parameters and optimizer, and the passes over them.
 //!
 //! A batch is split into fixed parts, whose gradients are added in a fixed order, so the result does not depend on the
-//! number of threads. A small model has [`SHARDS`] parts, which each run on one thread. A large model runs its parts one
-//! after another on one set of activations, and all threads share each kernel. Idle threads sleep.
+//! number of threads. A small model has [`SHARDS`] parts, which run at the same time. A large model runs its parts one
+//! after another on one set of activations. In both, free threads share each kernel. Idle threads sleep.
 
+#[cfg(test)]
+pub(crate) mod benchmarks;
 mod decoding;
 #[cfg(test)]
 mod gradient_tests;
@@ -34,7 +36,7 @@ use shard::{Shard, Worker};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-/// The number of shards that a small model's batch is split into, and so the most threads that can train it at once.
+/// The number of shards that a small model's batch is split into.
 pub const SHARDS: usize = 4;
 
 /// A language model is large from this width on. The planner in `driftless-protocol` has a copy of this and the next
@@ -43,6 +45,13 @@ const LARGE_WIDTH: usize = 512;
 
 /// A part of a large model's batch has as many samples as fit in this many positions, and at least one.
 const LARGE_ROWS: usize = 1024;
+
+/// Threads share a small model's kernels if a shard's positions times the square of the width reach this. Below it, a
+/// product takes less time than waking them.
+const SHARED_FROM: usize = 1 << 21;
+
+/// Mixed precision is used from this width on. In narrower products, rounding costs about what it saves.
+const MIXED_WIDTH: usize = 256;
 
 /// The gradient is freed between steps from this many parameters on. The planner has a copy of this constant.
 const FREED_FROM: usize = 1 << 24;
@@ -76,7 +85,7 @@ pub struct CpuEngine {
     /// Sum of squares of each chunk of the gradient.
     squares: Vec<f64>,
     pool: Pool,
-    /// The kernel of the large products of a gradient. Losses alone are computed in f32, so that peers can compare them
+    /// The kernel of the large products of a step. Losses alone are computed in f32, so that peers can compare them
     /// and zeroth-order methods can subtract them.
     bf16: Option<Bf16>,
 }
@@ -103,18 +112,16 @@ impl CpuEngine {
         options.check(&shape)?;
         let tensors = trained.tensors();
         let len = trained.parameter_count();
-        let large = shape.language().filter(|model| model.family.width() >= LARGE_WIDTH);
-        let bf16 = Bf16::for_training()?.filter(|_| large.is_some());
-        let (pool, parts, workers) = match large {
-            Some(large) => (
-                Pool::splitting(options.threads)?,
-                options.batch.div_ceil((LARGE_ROWS / large.window).max(1)),
-                1,
-            ),
-            None => (Pool::new(&options, len)?, SHARDS.min(options.batch), SHARDS),
+        let (width, window) = shape.language().map_or((0, 0), |model| (model.family.width(), model.window));
+        let (parts, workers) = match width >= LARGE_WIDTH {
+            true => (options.batch.div_ceil((LARGE_ROWS / window).max(1)), 1),
+            false => (SHARDS.min(options.batch), SHARDS),
         };
-        let blocks = options.optimizer.muon().map_or_else(Vec::new, |_| muon::blocks(&shape));
         let samples = options.batch.div_ceil(parts);
+        let splits = width >= LARGE_WIDTH || samples * window * width * width >= SHARED_FROM;
+        let pool = Pool::new(&options, len, splits)?;
+        let bf16 = if splits && width >= MIXED_WIDTH { Bf16::for_training()? } else { None };
+        let blocks = options.optimizer.muon().map_or_else(Vec::new, |_| muon::blocks(&shape));
         let worker = || Worker {
             passes: Passes::new(&trained, samples),
             scratch: Scratch::new(&blocks),
@@ -148,6 +155,11 @@ impl CpuEngine {
     #[must_use]
     pub fn shape(&self) -> &Shape {
         self.trained.shape()
+    }
+
+    /// Turns mixed precision off.
+    pub(crate) fn in_f32(self) -> CpuEngine {
+        CpuEngine { bf16: None, ..self }
     }
 
     pub(crate) fn trained(&self) -> &TrainedShape {

@@ -33,9 +33,27 @@ impl<'v> Sum<'v> {
         Sum(sums.collect())
     }
 
+    /// The tensors from offset `start` on.
+    fn tensors_from(&self, start: usize) -> &[TensorSum<'v>] {
+        &self.0[self.0.partition_point(|tensor| tensor.start < start)..]
+    }
+
+    /// Lends a tensor's sum to the first shard, which then needs no copy. A range of several tensors gives `None`.
+    fn lend(&self, range: &Range<usize>) -> Option<&'v mut [f32]> {
+        let mut sum =
+            self.tensors_from(range.start).first()?.sum.lock().unwrap_or_else(PoisonError::into_inner);
+        (sum.1.len() == range.len()).then(|| std::mem::take(&mut sum.1))
+    }
+
+    fn take_back(&self, start: usize, values: &'v mut [f32]) {
+        let tensor = &self.tensors_from(start)[0];
+        *tensor.sum.lock().unwrap_or_else(PoisonError::into_inner) = (1, values);
+        tensor.added.notify_all();
+    }
+
     /// Waits for the earlier shards, then adds this shard's gradients of adjacent tensors from offset `start` on.
     fn add(&self, part: usize, start: usize, mut gradients: &[f32]) {
-        let mut tensors = self.0[self.0.partition_point(|tensor| tensor.start < start)..].iter();
+        let mut tensors = self.tensors_from(start).iter();
         while !gradients.is_empty()
             && let Some(tensor) = tensors.next()
         {
@@ -70,7 +88,8 @@ impl<'v> Gradients<'_, 'v> {
     /// Space for the gradients of one or more adjacent trained tensors, which the caller overwrites.
     pub(crate) fn of(&mut self, range: &Range<usize>) -> Part<'_, 'v> {
         let into = Some((self.sum, self.part, range.start));
-        Part { values: &mut self.scratch_space[..range.len()], into }
+        let lent = if self.part == 0 { self.sum.lend(range) } else { None };
+        Part { values: &mut self.scratch_space[..range.len()], lent, into }
     }
 
     /// The same for one of the model's matrices, or `None` if it is frozen.
@@ -85,7 +104,7 @@ impl<'v> Gradients<'_, 'v> {
             let (values, behind) = std::mem::take(&mut rest).split_at_mut(range.len());
             rest = behind;
             values.fill(0.0);
-            Part { values, into: (!self.is_frozen).then_some((self.sum, self.part, range.start)) }
+            Part { values, lent: None, into: (!self.is_frozen).then_some((self.sum, self.part, range.start)) }
         })
     }
 }
@@ -93,6 +112,8 @@ impl<'v> Gradients<'_, 'v> {
 /// Gradients that are added to the batch's when this is dropped.
 pub(crate) struct Part<'s, 'v> {
     values: &'s mut [f32],
+    /// The tensor's sum itself, if it is written in the place of `values`.
+    lent: Option<&'v mut [f32]>,
     /// The sum, which part this is, and where its tensor begins.
     into: Option<(&'s Sum<'v>, usize, usize)>,
 }
@@ -101,20 +122,23 @@ impl Deref for Part<'_, '_> {
     type Target = [f32];
 
     fn deref(&self) -> &[f32] {
-        self.values
+        self.lent.as_deref().unwrap_or(self.values)
     }
 }
 
 impl DerefMut for Part<'_, '_> {
     fn deref_mut(&mut self) -> &mut [f32] {
-        self.values
+        self.lent.as_deref_mut().unwrap_or(self.values)
     }
 }
 
 impl Drop for Part<'_, '_> {
     fn drop(&mut self) {
         if let Some((sum, part, start)) = self.into {
-            sum.add(part, start, self.values);
+            match self.lent.take() {
+                Some(lent) => sum.take_back(start, lent),
+                None => sum.add(part, start, self.values),
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Matrix products: a bounds-checked wrapper around the `gemm-f32` crate.
 
-pub(super) mod bf16;
+pub(crate) mod bf16;
 mod tiles;
 
 use super::transpose::transpose;
@@ -18,6 +18,8 @@ const FEW_ROWS: RangeInclusive<usize> = 16..=192;
 const LARGE: usize = 1 << 18;
 /// Columns of such a product that are made at once: they stay in the cache.
 const BAND: usize = 384;
+/// The side of the blocks on a symmetric product's diagonal, which are computed whole. Tiles are multiples of it.
+const DIAGONAL: usize = 32;
 
 thread_local! {
     /// Scratch space for [`Target::multiply_transposes`]. It grows to the largest size that the thread needs.
@@ -134,7 +136,7 @@ pub(crate) enum Write {
     Add,
 }
 
-/// `into` (row-major, rows `stride` apart) = or += scale x a b. The threads of a large model's pool share the work.
+/// `into` (row-major, rows `stride` apart) = or += scale x a b. The pool's threads share the work.
 ///
 /// # Panics
 /// If the inner dimensions differ or the product does not fit the slice.
@@ -151,6 +153,16 @@ pub(crate) fn multiply(
         tiles::multiply(Target::new(into, stride, a, b), write, scale, a, b);
     } else {
         multiply_here(into, stride, write, scale, a, b);
+    }
+}
+
+/// `into` (N, N) = scale x a b, for a product that is known to be symmetric. It computes little more than the lower triangle.
+pub(crate) fn multiply_symmetric(into: &mut [f32], scale: f32, a: Matrix<'_>, b: Matrix<'_>) {
+    let side = a.rows;
+    tiles::multiply(Target { is_lower: true, ..Target::new(into, side, a, b) }, Write::Replace, scale, a, b);
+    for end in (DIAGONAL..side).step_by(DIAGONAL) {
+        let (first, (upper, lower)) = (end - DIAGONAL, into.split_at_mut(end * side));
+        transpose(&lower[first..], side - end, DIAGONAL, side, &mut upper[first * side + end..], side);
     }
 }
 
@@ -174,6 +186,8 @@ struct Target<'a> {
     rows: usize,
     columns: usize,
     stride: usize,
+    /// Whether only the lower triangle is needed.
+    is_lower: bool,
     borrowed: PhantomData<&'a mut [f32]>,
 }
 
@@ -186,17 +200,29 @@ impl<'a> Target<'a> {
     fn new(into: &'a mut [f32], stride: usize, a: Matrix<'_>, b: Matrix<'_>) -> Target<'a> {
         assert!(b.columns <= stride || a.rows <= 1, "rows of a matrix product overlap");
         assert!(extent(a.rows, b.columns, stride, 1) <= into.len(), "matrix product beyond its slice");
-        Target { start: into.as_mut_ptr(), rows: a.rows, columns: b.columns, stride, borrowed: PhantomData }
+        Target {
+            start: into.as_mut_ptr(),
+            rows: a.rows,
+            columns: b.columns,
+            stride,
+            is_lower: false,
+            borrowed: PhantomData,
+        }
     }
 
-    /// Disjoint tiles of at most this size, each with its first row and column.
-    fn tiles(self, height: usize, width: usize) -> impl Iterator<Item = (usize, usize, Target<'a>)> {
-        let Target { start, rows, columns, stride, borrowed } = self;
-        (0..rows).step_by(height).flat_map(move |row| {
-            (0..columns).step_by(width).map(move |column| {
-                let (rows, columns) = (height.min(rows - row), width.min(columns - column));
-                let start = start.wrapping_add(row * stride + column);
-                (row, column, Target { start, rows, columns, stride, borrowed })
+    /// Disjoint tiles of at most this size, each with its first row and column. Those of a lower triangle begin at the diagonal.
+    fn tiles(&mut self, height: usize, width: usize) -> impl Iterator<Item = (usize, usize, Target<'_>)> {
+        let Target { start, rows, columns, stride, is_lower, borrowed } = *self;
+        (0..rows).step_by(height).flat_map(move |first| {
+            (0..columns).step_by(width).filter_map(move |column| {
+                let row = first + if is_lower { column } else { 0 };
+                let (rows, columns) = (height.min(rows.saturating_sub(row)), width.min(columns - column));
+                let (start, is_lower) = (start.wrapping_add(row * stride + column), is_lower && first == 0);
+                (rows > 0).then_some((
+                    row,
+                    column,
+                    Target { start, rows, columns, stride, is_lower, borrowed },
+                ))
             })
         })
     }
@@ -314,6 +340,22 @@ mod tests {
             let (row, column) = (at / 803, at % 803);
             let sum = || (0..depth).map(|k| a[row * 335 + k] * w[column * 334 + k]).sum::<f32>();
             assert_eq!(*found, if column < columns { 2.0 * sum() } else { 0.5 }, "{row} {column}");
+        }
+    }
+
+    #[test]
+    fn symmetric_products_are_complete() {
+        for (side, kernel) in [1, 32, 33, 130, 333, 1100]
+            .into_iter()
+            .flat_map(|side| [None, Some(bf16::Bf16::EMULATED)].map(|kernel| (side, kernel)))
+        {
+            let x: Vec<f32> = (0..side * 64).map(|at| (at * at % 13) as f32 - 6.0).collect();
+            let (view, mut into) = (Matrix::new(&x, side, 64, 64), vec![f32::NAN; side * side]);
+            bf16::with(kernel, || multiply_symmetric(&mut into, 2.0, view, view.transposed()));
+            for (at, found) in into.iter().enumerate() {
+                let sum: f32 = (0..64).map(|k| x[at / side * 64 + k] * x[at % side * 64 + k]).sum();
+                assert_eq!(*found, 2.0 * sum, "side {side}, value {at}");
+            }
         }
     }
 

@@ -45,9 +45,9 @@ pub(crate) use backward::backward;
 pub(crate) use buffer::Buffer;
 pub(crate) use cnn::Cnn;
 pub(crate) use engine::Decoding;
-#[cfg(test)]
-pub(crate) use engine::tuning_tests;
 pub use engine::{CpuEngine, SHARDS};
+#[cfg(test)]
+pub(crate) use engine::{benchmarks, tuning_tests};
 pub(crate) use forward::{Model, forward};
 pub(crate) use gradients::{Gradients, Sum};
 pub(crate) use logistic::{Logistic, add_penalty_gradient, penalty};

@@ -1,6 +1,8 @@
 //! Layer norm, fused with the residual addition before it.
 
 use super::math::{dot, fused, sum};
+use super::reduce::add;
+use super::tasks;
 
 /// Added to the variance, as GPT-2 does.
 pub(crate) const EPSILON: f32 = 1e-5;
@@ -32,9 +34,34 @@ vectorised! {
     }
 }
 
+/// `sum_out` = `residual` + `branch` + `branch_bias`, and `out` = norm of it: one pass over (R, C).
+#[allow(clippy::too_many_arguments)]
+pub(crate) fn residual_norm(
+    residual: &[f32],
+    branch: &[f32],
+    branch_bias: &[f32],
+    sum_out: &mut [f32],
+    gain: &[f32],
+    bias: &[f32],
+    out: &mut [f32],
+    mean: &mut [f32],
+    inverse: &mut [f32],
+) {
+    let rows = tasks::rows_each(mean.len());
+    let each = rows * gain.len();
+    let inputs = residual.chunks(each).zip(branch.chunks(each));
+    let outputs = sum_out.chunks_mut(each).zip(out.chunks_mut(each));
+    let moments = mean.chunks_mut(rows).zip(inverse.chunks_mut(rows));
+    tasks::run(
+        inputs.zip(outputs).zip(moments),
+        |(((residual, branch), (sum_out, out)), (mean, inverse))| {
+            residual_rows(residual, branch, branch_bias, sum_out, gain, bias, out, mean, inverse);
+        },
+    );
+}
+
 vectorised! {
-    /// `sum_out` = `residual` + `branch` + `branch_bias`, and `out` = norm of it: one pass over (R, C).
-    pub(crate) fn residual_norm(
+    fn residual_rows(
         residual: &[f32],
         branch: &[f32],
         branch_bias: &[f32],
@@ -66,12 +93,45 @@ pub(crate) struct NormGradients<'a> {
     pub bias: &'a mut [f32],
 }
 
+/// Adds the gradient of `x` to `running` (R, C), given `out_gradient` (R, C) of the norm's output.
+///
+/// `running` is then the gradient of the residual sum, so its column sums are the gradient of the bias of the branch
+/// that was added there: they go to `branch_bias` (C; empty for the embedding, which has none).
+#[allow(clippy::too_many_arguments)]
+pub(crate) fn norm_backward(
+    x: &[f32],
+    mean: &[f32],
+    inverse: &[f32],
+    gain: &[f32],
+    out_gradient: &[f32],
+    running: &mut [f32],
+    gradients: NormGradients<'_>,
+    branch_bias: &mut [f32],
+) {
+    let (rows, c) = (tasks::rows_each(mean.len()), gain.len());
+    let values = x.chunks(rows * c).zip(out_gradient.chunks(rows * c)).zip(running.chunks_mut(rows * c));
+    let (pieces, mut sums) = (values.zip(mean.chunks(rows).zip(inverse.chunks(rows))), vec![0.0; 3 * c]);
+    tasks::run_adding(pieces, &mut sums, |(((x, out_gradient), running), (mean, inverse)), sums| {
+        let (of_gain, rest) = sums.split_at_mut(c);
+        let (bias, branch_bias) = rest.split_at_mut(c);
+        backward_rows(
+            x,
+            mean,
+            inverse,
+            gain,
+            out_gradient,
+            running,
+            NormGradients { gain: of_gain, bias },
+            branch_bias,
+        );
+    });
+    for (into, sums) in [gradients.gain, gradients.bias, branch_bias].into_iter().zip(sums.chunks(c)) {
+        add(into, sums);
+    }
+}
+
 vectorised! {
-    /// Adds the gradient of `x` to `running` (R, C), given `out_gradient` (R, C) of the norm's output.
-    ///
-    /// `running` is then the gradient of the residual sum, so its column sums are the gradient of the bias of the branch
-    /// that was added there: they go to `branch_bias` (C; empty for the embedding, which has none).
-    pub(crate) fn norm_backward(
+    fn backward_rows(
         x: &[f32],
         mean: &[f32],
         inverse: &[f32],

@@ -1,7 +1,9 @@
-//! Splits a kernel into tasks for the threads of a large model's pool.
+//! Splits a kernel into tasks for the threads of an engine's pool.
 //!
-//! The split depends only on the sizes of the operands, so the number of threads changes no bit. On any other thread, a
-//! kernel stays in one piece.
+//! The split depends only on the model and on the sizes of the operands, so the number of threads changes no bit.
+
+#[cfg(test)]
+pub(super) mod forecast;
 
 use super::reduce::add_column_sums;
 use rayon::prelude::*;
@@ -10,18 +12,29 @@ use std::cell::Cell;
 /// The rows per task of a kernel that treats each row separately.
 const ROWS: usize = 32;
 
-thread_local! {
-    static SPLITS: Cell<bool> = const { Cell::new(false) };
+/// How the kernels that are called on a thread run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// In one piece.
+    Whole,
+    /// In tasks, all on this thread.
+    Serial,
+    /// In tasks, which the other threads of its pool may take.
+    Parallel,
 }
 
-/// Makes kernels that are called on this thread of a pool share their work with the pool's other threads.
-pub(super) fn split_on_this_thread() {
-    SPLITS.set(true);
+thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::Whole) };
+}
+
+/// Sets this thread's mode, and returns the previous one.
+pub(super) fn set_mode(mode: Mode) -> Mode {
+    MODE.replace(mode)
 }
 
 /// Whether kernels are split on this thread.
 pub(super) fn are_split() -> bool {
-    SPLITS.get()
+    MODE.get() != Mode::Whole
 }
 
 /// How many of `rows` rows one task takes.
@@ -29,12 +42,15 @@ pub(crate) fn rows_each(rows: usize) -> usize {
     if are_split() { ROWS } else { rows.max(1) }
 }
 
-/// Runs every task, in any order.
+/// Runs every task, in any order. Meanwhile this thread may run tasks of other kernels, so the caller must hold nothing that a task needs.
 pub(crate) fn run<T: Send>(tasks: impl Iterator<Item = T>, each: impl Fn(T) + Sync) {
-    if are_split() && tasks.size_hint().1 != Some(1) {
-        tasks.collect::<Vec<T>>().into_par_iter().with_max_len(1).for_each(&each);
-    } else {
-        tasks.for_each(each);
+    match MODE.get() {
+        Mode::Parallel if tasks.size_hint().1 != Some(1) => {
+            tasks.collect::<Vec<T>>().into_par_iter().with_max_len(1).for_each(&each);
+        }
+        #[cfg(test)]
+        Mode::Serial => forecast::run(tasks, usize::MAX, each),
+        _ => tasks.for_each(each),
     }
 }
 

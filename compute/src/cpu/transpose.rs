@@ -22,15 +22,20 @@ pub(crate) fn transpose(
     into_stride: usize,
 ) {
     #[cfg(target_arch = "x86_64")]
-    if level() == Level::Avx512 {
-        // SAFETY: `level` found every feature that the called function enables.
-        unsafe { avx512::transpose(from, rows, columns, from_stride, into, into_stride) };
-        return;
+    // SAFETY: `level` found every feature that the called function enables.
+    match level() {
+        Level::Avx512 => {
+            return unsafe { avx512::transpose(from, rows, columns, from_stride, into, into_stride) };
+        }
+        Level::Avx2 => {
+            return unsafe { avx2::transpose(from, rows, columns, from_stride, into, into_stride) };
+        }
+        Level::Baseline => {}
     }
     tiles(from, rows, columns, from_stride, into, into_stride, whole_tile);
 }
 
-/// As [`transpose`] for matrices without gaps. The threads of a large model's pool share the work.
+/// As [`transpose`] for matrices without gaps. The pool's threads share the work.
 pub(crate) fn transpose_dense(from: &[f32], rows: usize, columns: usize, into: &mut [f32]) {
     let each = tasks::rows_each(columns);
     tasks::run(into[..rows * columns].chunks_mut(each * rows).enumerate(), |(index, into)| {
@@ -79,7 +84,61 @@ fn whole_tile(from: &[f32], from_stride: usize, into: &mut [f32], into_stride: u
     }
 }
 
-/// The same with whole rows in registers: the compiler does not find these shuffles by itself, and they halve the time.
+#[cfg(target_arch = "x86_64")]
+mod avx2 {
+    use super::{TILE, tiles};
+    use std::arch::x86_64::{_mm256_loadu2_m128, _mm256_storeu_ps, _mm256_unpackhi_ps, _mm256_unpacklo_ps};
+
+    #[target_feature(enable = "avx2")]
+    pub(super) fn transpose(
+        from: &[f32],
+        rows: usize,
+        columns: usize,
+        from_stride: usize,
+        into: &mut [f32],
+        into_stride: usize,
+    ) {
+        tiles(from, rows, columns, from_stride, into, into_stride, |from, from_stride, into, into_stride| {
+            for column in (0..TILE).step_by(4) {
+                for row in [0, 8] {
+                    block(
+                        &from[row * from_stride + column..],
+                        from_stride,
+                        &mut into[column * into_stride + row..],
+                        into_stride,
+                    );
+                }
+            }
+        });
+    }
+
+    /// Transposes eight rows of four values. Rows i and i + 4 share a register, so no shuffle crosses its halves.
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    fn block(from: &[f32], from_stride: usize, into: &mut [f32], into_stride: usize) {
+        let (from, into) = (from[..7 * from_stride + 4].as_ptr(), into[..3 * into_stride + 8].as_mut_ptr());
+        // SAFETY: the first slice above holds all eight rows.
+        let load = |row: usize| unsafe {
+            _mm256_loadu2_m128(from.add((row + 4) * from_stride), from.add(row * from_stride))
+        };
+        let mut rows = [load(0), load(1), load(2), load(3)];
+        for _ in 0..2 {
+            let [a, b, c, d] = rows;
+            rows = [
+                _mm256_unpacklo_ps(a, c),
+                _mm256_unpackhi_ps(a, c),
+                _mm256_unpacklo_ps(b, d),
+                _mm256_unpackhi_ps(b, d),
+            ];
+        }
+        for (index, row) in rows.into_iter().enumerate() {
+            // SAFETY: the second slice above holds all four rows.
+            unsafe { _mm256_storeu_ps(into.add(index * into_stride), row) };
+        }
+    }
+}
+
+/// Transposes with whole rows in registers: the compiler does not find these shuffles by itself, and they halve the time.
 #[cfg(target_arch = "x86_64")]
 mod avx512 {
     use super::{TILE, tiles};

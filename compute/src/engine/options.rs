@@ -11,8 +11,7 @@ const MAX_THREADS: usize = 1 << 10;
 /// The options of a training engine.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct EngineOptions {
-    /// The number of compute threads. More than [`SHARDS`](crate::SHARDS) speed up only the optimizer, and a small
-    /// model uses one.
+    /// The number of compute threads. A very small model uses fewer.
     pub threads: usize,
     /// The batch size (B).
     pub batch: usize,

@@ -1,6 +1,6 @@
 //! LoRA on the GPU. The frozen model is held once, in the format of its file. Before each product, one matrix is widened
-//! and its adapters are merged in, so the passes are those of an ordinary model. The adapters' gradients are derived
-//! from each matrix's temporary gradient.
+//! and its adapters are merged in, so the passes are those of an ordinary model. The adapters' gradients come from thin
+//! products, so a frozen matrix's own gradient is never computed.
 
 use super::arrangement::{Arrangement, Place};
 use super::epilogue::Epilogue;
@@ -22,7 +22,7 @@ pub(super) struct AdapterPlace {
     b: Place,
     inputs: usize,
     outputs: usize,
-    /// The offset of these outputs' matrix within the whole product's.
+    /// The first of these outputs among the product's.
     first: usize,
 }
 
@@ -43,21 +43,19 @@ pub(super) struct Base {
     matrices: BTreeMap<usize, Packed>,
     /// One of those in f32.
     widened: Array,
-    /// The gradient of one matrix.
-    pub gradient: Array,
     pub token_rows: Option<TokenRows>,
-    rank: usize,
+    pub rank: usize,
     scale: f32,
 }
 
 /// Assigns the adapters their locations.
 pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mut Arrangement) {
-    let mut place = |adapter: &Adapter, is_transposed: bool| AdapterPlace {
+    let mut place = |adapter: &Adapter| AdapterPlace {
         a: arrangement.place(&adapter.a, adapter.a.len()),
         b: arrangement.place(&adapter.b, adapter.b.len()),
         inputs: adapter.inputs,
         outputs: adapter.outputs.len(),
-        first: if is_transposed { adapter.outputs.start * adapter.inputs } else { 0 },
+        first: adapter.outputs.start,
     };
     for (block, adapters) in places.blocks.iter_mut().zip(shape.adapter_blocks()) {
         let of_block = [
@@ -67,8 +65,7 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
             (&mut block.contract, &adapters.contract),
         ];
         for (dense, adapters) in of_block {
-            let is_transposed = matches!(dense.form, Form::Transposed { .. });
-            dense.adapters = adapters.iter().map(|adapter| place(adapter, is_transposed)).collect();
+            dense.adapters = adapters.iter().map(&mut place).collect();
         }
     }
 }
@@ -77,10 +74,8 @@ impl Base {
     /// Allocates the buffers for a base model, in the formats of `model` or in f32.
     pub(super) fn new(gpu: &Gpu, places: &Places, base: &BasePlaces, model: Option<&MappedModel>) -> Base {
         let (arrangement, adapters) = (base.arrangement.clone(), base.adapters);
-        let largest = |places: &[Place]| places.iter().map(|place| place.len).max().unwrap_or(0);
         let mut all: Vec<Place> =
             places.blocks.iter().flat_map(|block| block.products()).map(|dense| dense.weights).collect();
-        let gradient = gpu.array("a matrix's gradient", largest(&all));
         all.extend(places.table_slices(gpu));
         let positions = match places.positions {
             Positions::Learned(table) => Some(table.offset..table.offset + table.len),
@@ -91,8 +86,7 @@ impl Base {
         Base {
             vectors: gpu.spread("frozen vectors", vectors),
             matrices: all.iter().map(packed).collect(),
-            widened: gpu.array("a widened matrix", largest(&all)),
-            gradient,
+            widened: gpu.array("a widened matrix", all.iter().map(|place| place.len).max().unwrap_or(0)),
             token_rows: base.token_rows.as_ref().map(|places| TokenRows::new(gpu, places)),
             rank: adapters.rank,
             scale: adapters.scale(),
@@ -135,35 +129,33 @@ impl Base {
         (std::iter::once(widen).chain(dense.adapters.iter().map(merge)).collect(), merged)
     }
 
-    /// Computes the adapters' gradients from the gradient of their matrix.
-    pub(super) fn gradients(&self, gpu: &Gpu, dense: &Dense, trained: &Array, into: &Array) -> Vec<Dispatch> {
-        let pair = |adapter: &AdapterPlace| {
-            let (a, b) = (adapter.a.of(trained), adapter.b.of(trained));
-            let gradient = adapter.part().of(&self.gradient);
-            let scaled = |into: View<'_>, product: Product, left, right| {
-                let epilogue = Epilogue::Replace { into, scale: self.scale };
-                product.dispatch(gpu, left, right, epilogue)
-            };
-            let (of_a, of_b) = (adapter.a.of(into), adapter.b.of(into));
-            let (i, o, r) = (adapter.inputs, adapter.outputs, self.rank);
-            let (for_a, for_b) = (Product::new(r, i, o).a_transposed(), Product::new(o, r, i).b_transposed());
-            match dense.form {
-                Form::Transposed { .. } => {
-                    [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)]
-                }
-                Form::Biased(_) => {
-                    let (for_a, for_b) = (for_a.b_transposed(), for_b.a_transposed());
-                    [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)]
-                }
-            }
+    /// Computes the adapters' `gradients` from the product's `inputs` and the gradient of its `outputs`. `low` is scratch space for (R, r).
+    pub(super) fn gradients(
+        &self,
+        gpu: &Gpu,
+        dense: &Dense,
+        [trained, gradients]: [&Array; 2],
+        [inputs, outputs, low]: [View<'_>; 3],
+    ) -> Vec<Dispatch> {
+        let (rows, r, to_low) =
+            (low.len / self.rank, self.rank, Epilogue::Replace { into: low, scale: self.scale });
+        let products = |&AdapterPlace { a, b, inputs: i, outputs: o, first }| {
+            let to = |place: Place| Epilogue::Replace { into: place.of(gradients), scale: 1.0 };
+            let of_own = |product: Product| product.a_within(first, dense.outputs);
+            [
+                of_own(Product::new(rows, r, o)).dispatch(gpu, outputs, b.of(trained), to_low),
+                Product::new(r, i, rows).a_transposed().dispatch(gpu, low, inputs, to(a)),
+                Product::new(rows, r, i).b_transposed().dispatch(gpu, inputs, a.of(trained), to_low),
+                of_own(Product::new(o, r, rows).a_transposed()).dispatch(gpu, outputs, low, to(b)),
+            ]
         };
-        dense.adapters.iter().flat_map(pair).collect()
+        dense.adapters.iter().flat_map(products).collect()
     }
 }
 
 impl AdapterPlace {
-    /// The part of a matrix that produces this adapter's outputs.
+    /// The part of a matrix that produces this adapter's outputs. A matrix that is not transposed has only one adapter.
     fn part(&self) -> Place {
-        Place { offset: self.first, len: self.inputs * self.outputs }
+        Place { offset: self.first * self.inputs, len: self.inputs * self.outputs }
     }
 }

@@ -93,6 +93,17 @@ impl Gpu {
         self.array_of(name, std::iter::once(0..len), self.f16)
     }
 
+    /// Two arrays of at least these lengths, which all products share.
+    pub(super) fn partial_sums(&self, lengths: [usize; 2]) -> [Array; 2] {
+        let mut shared = self.partial_sums.lock().unwrap_or_else(PoisonError::into_inner);
+        [0, 1].map(|index| {
+            shared[index].take_if(|array| array.len() < lengths[index]);
+            shared[index]
+                .get_or_insert_with(|| self.array("partial sums", lengths[index].next_power_of_two()))
+                .clone()
+        })
+    }
+
     fn array_of(&self, name: &str, ranges: impl IntoIterator<Item = Range<usize>>, f16: bool) -> Array {
         let buffers = ranges.into_iter().map(|range| {
             // Vectors of four are read whole.

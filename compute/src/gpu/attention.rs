@@ -12,8 +12,12 @@ use driftless_shaders as shaders;
 
 use super::{Dispatch, Gpu, Kernel, View};
 
-/// A workgroup's tile has four times as many rows.
-const GROUPS: usize = 16;
+/// The invocations of a workgroup. Its tile has four rows for each group, and four columns for each lane.
+#[derive(Clone, Copy)]
+struct Workgroup {
+    groups: usize,
+    lanes: usize,
+}
 
 /// The number of vectors in 16 KiB, the workgroup memory that every device has.
 const MEMORY: usize = 1024;
@@ -73,13 +77,16 @@ impl Attention {
         outputs: View<'_>,
         logarithms: View<'_>,
     ) -> Dispatch {
-        let kernel =
-            self.kernel("attention forward", &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_FORWARD]);
+        let kernel = self.kernel(
+            "attention forward",
+            self.workgroup(1),
+            &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_FORWARD],
+        );
         let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs).with("FIRSTS", 3);
         gpu.dispatch_in_parts(
             &kernel,
             &[qkv, outputs, logarithms, firsts],
-            self.groups(self.heads),
+            self.grid(self.workgroup(1), self.heads),
             self.flops(2),
         )
     }
@@ -96,7 +103,7 @@ impl Attention {
     ) -> [Dispatch; 2] {
         let Passed { qkv, firsts, outputs, logarithms, output_gradients } = passed;
         let shared = [qkv, output_gradients, logarithms, qkv_gradients];
-        let dispatch = |name, file, own: &[View<'_>], heads, products| {
+        let dispatch = |name, file, own: &[View<'_>], heads, workgroup, products| {
             let buffers: Vec<_> = shared.iter().chain(own).copied().chain([firsts]).chain(angles).collect();
             let gradients = if angles.is_some() {
                 shaders::ATTENTION_GRADIENTS_ROTARY
@@ -104,12 +111,16 @@ impl Attention {
                 shaders::ATTENTION_GRADIENTS
             };
             let kernel = self
-                .kernel(name, &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_BACKWARD, file, gradients])
+                .kernel(
+                    name,
+                    workgroup,
+                    &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_BACKWARD, file, gradients],
+                )
                 .with("R4", self.rotated / 4)
                 .with("FIRSTS", shared.len() + own.len())
                 .with("ANGLES", buffers.len() - 1);
             let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
-            gpu.dispatch_in_parts(&kernel, &buffers, self.groups(heads), self.flops(products))
+            gpu.dispatch_in_parts(&kernel, &buffers, self.grid(workgroup, heads), self.flops(products))
         };
         [
             dispatch(
@@ -117,6 +128,7 @@ impl Attention {
                 shaders::ATTENTION_BACKWARD_QUERIES,
                 &[outputs, means],
                 self.heads,
+                self.workgroup(1),
                 3,
             ),
             dispatch(
@@ -124,6 +136,7 @@ impl Attention {
                 shaders::ATTENTION_BACKWARD_KEYS,
                 &[means],
                 self.key_heads,
+                self.workgroup(2),
                 4,
             ),
         ]
@@ -134,8 +147,17 @@ impl Attention {
         (products * self.kept()) as f64 * (self.length * self.depth) as f64
     }
 
-    fn groups(&self, heads: usize) -> [u32; 3] {
-        [self.length.div_ceil(4 * GROUPS), heads, self.sequences].map(|count| count as u32)
+    /// The workgroup of a kernel that keeps so many `sums` of a head's width for each row. More lanes leave each fewer of them in its registers.
+    fn workgroup(&self, sums: usize) -> Workgroup {
+        match self.depth {
+            ..=32 => Workgroup { groups: 16, lanes: 8 },
+            depth if sums * depth <= 128 => Workgroup { groups: 16, lanes: 16 },
+            _ => Workgroup { groups: 8, lanes: 32 },
+        }
+    }
+
+    fn grid(&self, workgroup: Workgroup, heads: usize) -> [u32; 3] {
+        [self.length.div_ceil(4 * workgroup.groups), heads, self.sequences].map(|count| count as u32)
     }
 
     /// Adds the constants that give a kernel the layout and positions of queries and keys.
@@ -147,19 +169,24 @@ impl Attention {
             .with("LENGTH", self.length)
     }
 
-    fn kernel(&self, name: &'static str, files: &[&str]) -> Kernel {
+    fn kernel(&self, name: &'static str, Workgroup { groups, lanes }: Workgroup, files: &[&str]) -> Kernel {
         let &Attention { heads, key_heads, depth, .. } = self;
         debug_assert!(depth.is_multiple_of(4) && heads.is_multiple_of(key_heads), "{self:?}");
         let vectors = depth / 4;
+        // A small workgroup stages half as much at once, so that no invocation has more loads in its registers.
+        let most = if lanes * groups < 256 { 4 } else { 8 };
         self.constants(Kernel::new(name, files))
             .with("STRIDE4", self.stride() / 4)
             .with("KEYS", heads * vectors)
             .with("HEADS", heads)
             .with("SHARING", heads / key_heads)
-            .with("LANES", if vectors <= 8 { 8 } else { 16 })
-            .with("GROUPS", GROUPS)
-            .with("DEEP", 1 << vectors.trailing_zeros().min(3))
-            .with("STEP", 1 << (MEMORY / (GROUPS + vectors)).ilog2().min(5))
+            .with("LANES", lanes)
+            .with("GROUPS", groups)
+            .with(
+                "DEEP",
+                1 << vectors.trailing_zeros().min((MEMORY / 4 / (groups + lanes)).min(most).ilog2()),
+            )
+            .with("STEP", 1 << (MEMORY / (groups + vectors)).min(4 * most).ilog2())
             // The softmax uses powers of two, which the hardware computes directly.
             .with_float("SCALE", std::f32::consts::LOG2_E / (depth as f32).sqrt())
     }

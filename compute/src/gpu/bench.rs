@@ -2,7 +2,7 @@
 
 use super::epilogue::Epilogue;
 use super::matmul::Product;
-use super::{Adapter, Dispatch, Gpu, GpuEngine, GpuError, GpuOptions};
+use super::{Adapter, AdapterChoice, Dispatch, Gpu, GpuEngine, GpuError, GpuOptions, adapter};
 use crate::engine::{Batch, EngineError, EngineOptions};
 use crate::model::Shape;
 use crate::optimizer::Optimizer;
@@ -60,26 +60,47 @@ pub struct GpuBenchReport {
 /// # Errors
 /// Fails if there is no such GPU, or the model is not a language model that it can train.
 pub fn run(shape: Shape, batch: usize, on: &GpuOptions, seconds: f64) -> Result<GpuBenchReport, EngineError> {
-    run_with(shape, batch, Optimizer::default(), on, seconds)
+    shape.language().ok_or(EngineError::Kind { model: shape.name() })?;
+    let options = EngineOptions { threads: 1, batch, optimizer: Optimizer::default() };
+    measure(GpuEngine::new(shape, options, on)?, seconds)
 }
 
-/// Benchmarks a GPU with this optimizer in the place of AdamW.
+/// Describes a GPU and its driver for a report.
 ///
 /// # Errors
-/// Fails if there is no such GPU, or the model is not a language model that it can train.
+/// Fails if there is no such GPU.
 #[doc(hidden)]
-pub fn run_with(
-    shape: Shape,
-    batch: usize,
-    optimizer: Optimizer,
-    on: &GpuOptions,
-    seconds: f64,
-) -> Result<GpuBenchReport, EngineError> {
+pub fn describe(choice: &AdapterChoice) -> Result<serde_json::Value, GpuError> {
+    let (found, adapter) = adapter::choose(choice, false)?;
+    let (info, limits) = (found.get_info(), found.limits());
+    let matrices = found.cooperative_matrix_properties().into_iter().map(|kind| {
+        format!(
+            "{} x {} x {}, {:?} to {:?}",
+            kind.m_size, kind.n_size, kind.k_size, kind.ab_type, kind.cr_type
+        )
+    });
+    Ok(serde_json::json!({
+        "name": adapter.name,
+        "backend": adapter.backend,
+        "kind": format!("{:?}", info.device_type),
+        "driver": format!("{} {}", info.driver, info.driver_info),
+        "subgroup_sizes": [info.subgroup_min_size, info.subgroup_max_size],
+        "workgroup_memory": limits.max_compute_workgroup_storage_size,
+        "largest_binding": limits.max_storage_buffer_binding_size,
+        "matrices": matrices.collect::<Vec<_>>(),
+    }))
+}
+
+/// Trains a new engine on random tokens for about `seconds`, then measures its kernels one by one.
+///
+/// # Errors
+/// Fails if the GPU does, or the model is not a language model.
+#[doc(hidden)]
+pub fn measure(mut engine: GpuEngine, seconds: f64) -> Result<GpuBenchReport, EngineError> {
+    let (shape, batch) = (*engine.shape(), engine.options().batch);
     let language = shape.language().ok_or(EngineError::Kind { model: shape.name() })?;
     let flops_per_token = language.training_flops_per_token();
     let text = shape.text().ok_or(EngineError::Kind { model: shape.name() })?;
-    let options = EngineOptions { threads: 1, batch, optimizer };
-    let mut engine = GpuEngine::new(shape, options, on)?;
     engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
     let mut random = rng::stream([2; 32], 0);
     let mut step = |engine: &mut GpuEngine| {
@@ -111,9 +132,9 @@ pub fn run_with(
         copy_bandwidth: copy_bandwidth(gpu)?,
         dispatch_seconds: dispatch_seconds(gpu)?,
         submit_seconds: submitting.as_secs_f64(),
-        dispatches: engine.dispatches(),
+        dispatches: engine.whole_step().count(),
         allocated,
-        kernels: kernels(gpu, engine.step())?,
+        kernels: kernels(gpu, engine.whole_step())?,
         losses: losses.iter().map(|report| report.loss).collect(),
     })
 }

@@ -1,16 +1,17 @@
 //! An open wgpu device, with its compiled pipelines and its failures.
 
-use super::adapter::{self, Adapter, AdapterChoice};
+use super::adapter::{self, Adapter};
 use super::array::Memory;
+use super::cooperative::{self, Cooperative};
 use super::matmul::Product;
 use super::submission::{Counter, MOST_FLOPS};
-use super::tiles::Tiles;
-use super::{Dispatch, GpuError, Kernel};
+use super::tiles::{self, Tiles, Tiling};
+use super::{Array, Dispatch, GpuError, GpuOptions, Kernel};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 /// An open device.
 pub(crate) struct Gpu {
@@ -20,6 +21,15 @@ pub(crate) struct Gpu {
     pub(super) most_flops: f64,
     /// Whether activations are kept in 16 bits.
     pub(super) f16: bool,
+    /// The matrix units that products may use.
+    pub(super) cooperative: Option<Cooperative>,
+    /// The tiling of all products, in the place of tuning.
+    pub(super) fixed_tiling: Option<Tiling>,
+    /// The fraction of the GPU's time to use, and how to wait for the rest.
+    pub(super) share: f32,
+    pub(super) sleep: fn(Duration),
+    /// The scratch space of products with a split depth.
+    pub(super) partial_sums: Mutex<[Option<Array>; 2]>,
     pub(super) device: wgpu::Device,
     pub(super) queue: wgpu::Queue,
     /// Compiled kernels by their text.
@@ -47,31 +57,38 @@ pub(crate) struct Budget {
 }
 
 impl Gpu {
-    /// Opens a GPU with its full limits, and with subgroup operations if it has them. `tiles` is the file for
-    /// [`Tiles`], and `f16` stores activations in 16 bits.
+    /// Opens a GPU with its full limits, and with subgroup operations if it has them.
     pub(crate) fn open(
-        choice: &AdapterChoice,
-        tiles: Option<&Path>,
-        f16: bool,
+        on: &GpuOptions,
+        with_matrix_units: bool,
         budget: Option<Budget>,
     ) -> Result<Arc<Gpu>, GpuError> {
-        let (found, adapter) = adapter::choose(choice, budget.is_some())?;
+        let (found, adapter) = adapter::choose(&on.adapter, budget.is_some())?;
+        let cooperative = Cooperative::of(&found).filter(|_| with_matrix_units);
+        let (required_features, experimental_features) = match cooperative {
+            // SAFETY: the experimental feature is used by one kernel of this program, which keeps to its own workgroup memory.
+            Some(_) => (cooperative::FEATURES, unsafe { wgpu::ExperimentalFeatures::enabled() }),
+            None => (found.features() & wgpu::Features::SUBGROUP, wgpu::ExperimentalFeatures::disabled()),
+        };
         let descriptor = wgpu::DeviceDescriptor {
             label: Some("driftless"),
-            required_features: found.features() & wgpu::Features::SUBGROUP,
+            required_features,
+            experimental_features,
             required_limits: found.limits(),
             ..wgpu::DeviceDescriptor::default()
         };
         let (device, queue) = pollster::block_on(found.request_device(&descriptor)).map_err(|error| {
             GpuError::Refused { adapter: adapter.name.clone(), reason: error.to_string() }
         })?;
-        let tiles = Mutex::new(Tiles::of(&adapter, f16, tiles));
+        // Rests would disturb the tuning, which a device with a budget does.
+        let share = if budget.is_some() { 1.0 } else { on.share };
         let is_shared =
             matches!(found.get_info().device_type, wgpu::DeviceType::IntegratedGpu | wgpu::DeviceType::Cpu);
         let budget =
             budget.and_then(|budget| budget.system_memory).filter(|_| is_shared).map(|bytes| bytes / 3 * 2);
         let (memory, failure) = (Mutex::new(Memory::within(budget)), watch(&device));
-        Ok(Arc::new(Gpu { f16, tiles, memory, ..Gpu::of(device, queue, adapter, failure) }))
+        let gpu = Gpu { f16: on.f16, cooperative, share, memory, ..Gpu::of(device, queue, adapter, failure) };
+        Ok(Arc::new(Gpu { tiles: Mutex::new(Tiles::of(&gpu, on.tiles.as_deref())), ..gpu }))
     }
 
     fn of(
@@ -85,6 +102,11 @@ impl Gpu {
             limits: device.limits(),
             most_flops: MOST_FLOPS,
             f16: false,
+            cooperative: None,
+            fixed_tiling: None,
+            share: 1.0,
+            sleep: std::thread::sleep,
+            partial_sums: Mutex::default(),
             device,
             queue,
             pipelines: Arc::default(),
@@ -104,6 +126,8 @@ impl Gpu {
             limits: self.limits.clone(),
             most_flops: self.most_flops,
             f16: self.f16,
+            cooperative: self.cooperative,
+            fixed_tiling: self.fixed_tiling,
             pipelines: Arc::clone(&self.pipelines),
             #[cfg(test)]
             compiler: self.compiler.clone(),
@@ -126,7 +150,6 @@ impl Gpu {
     }
 
     /// The same device with other settings.
-    #[cfg(test)]
     pub(super) fn with(&self, change: impl FnOnce(&mut Gpu)) -> Arc<Gpu> {
         let mut gpu = self.again();
         change(&mut gpu);
@@ -156,18 +179,17 @@ impl Gpu {
         self.device.features().contains(wgpu::Features::SUBGROUP)
     }
 
-    /// The tuned tile size for a product, if this GPU is worth tuning.
-    pub(super) fn side(
-        &self,
-        product: &Product,
-        candidates: impl FnOnce() -> [Dispatch; 3],
-    ) -> Option<usize> {
-        let mut tiles = self.tiles.lock().unwrap_or_else(PoisonError::into_inner);
+    /// The fastest tiling for a product, if this GPU is worth tuning.
+    pub(super) fn tiling(&self, product: &Product, dispatch: impl Fn(Tiling) -> Dispatch) -> Option<Tiling> {
         // Products of placeholders take no time.
-        if self.fits() { tiles.side(self, product, candidates) } else { None }
+        if self.fixed_tiling.is_some() || !self.fits() {
+            return self.fixed_tiling;
+        }
+        let mut tiles = self.tiles.lock().unwrap_or_else(PoisonError::into_inner);
+        tiles.tiling(self, product, |tiling| tiles::time(self, &dispatch(tiling)))
     }
 
-    /// Saves the tuned tile sizes.
+    /// Saves the tuned tilings.
     pub(super) fn keep_tiles(&self) {
         self.tiles.lock().unwrap_or_else(PoisonError::into_inner).keep();
     }
@@ -206,6 +228,8 @@ impl Gpu {
             .compiler
             .as_ref()
             .map_or(kernel.clone(), |text_of| Kernel::new(kernel.name, &[&text_of(kernel)]));
+        #[cfg(test)]
+        let kernel = &super::testing::emulated_if_needed(kernel, self);
         let mut pipelines = self.pipelines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipeline) = pipelines.get(&kernel.source) {
             return pipeline.clone();

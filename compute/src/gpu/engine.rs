@@ -4,11 +4,11 @@
 mod allocate;
 mod copies;
 mod measure;
+mod open;
 mod self_test;
 
 use super::adapters::Base;
 use super::arrangement::Arrangement;
-use super::device::Budget;
 use super::exchange::Exchange;
 use super::packed::Weights;
 use super::parts::Parts;
@@ -28,7 +28,6 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// Which GPU to train on, and how.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +39,7 @@ pub struct GpuOptions {
     /// Whether to store a language model's activations in f16. That halves their memory and changes losses by a few
     /// 1e-4.
     pub f16: bool,
-    /// A file that caches the tuned tile sizes of matrix products.
+    /// A file that caches the tuned tilings of matrix products.
     pub tiles: Option<PathBuf>,
 }
 
@@ -58,7 +57,8 @@ pub struct GpuEngine {
     gpu: Arc<Gpu>,
     trained: TrainedShape,
     options: EngineOptions,
-    share: f32,
+    /// Why the GPU's cooperative matrices are not used, if they were tried.
+    cooperative_fault: Option<GpuError>,
     tensors: Vec<Tensor>,
     arrangement: Arrangement,
     parameters: Array,
@@ -102,75 +102,6 @@ impl std::fmt::Debug for GpuEngine {
 }
 
 impl GpuEngine {
-    /// Creates an engine whose parameters are all zero. The caller initializes them.
-    ///
-    /// # Errors
-    /// Fails if there is no such GPU, it fails a self-test, the model is unsupported or does not fit its memory, the shape is invalid, or an
-    /// option is out of range.
-    pub fn new(
-        shape: impl Into<TrainedShape>,
-        options: EngineOptions,
-        on: &GpuOptions,
-    ) -> Result<GpuEngine, EngineError> {
-        GpuEngine::open(shape.into(), options, on, None, None)
-    }
-
-    /// As [`GpuEngine::new`]. The frozen `base` of LoRA adapters is copied to the GPU in its own precision. A GPU without
-    /// memory of its own may use two thirds of `system_memory`, in bytes.
-    ///
-    /// # Errors
-    /// As [`GpuEngine::new`].
-    #[doc(hidden)]
-    pub fn open(
-        shape: TrainedShape,
-        options: EngineOptions,
-        on: &GpuOptions,
-        base: Option<&MappedModel>,
-        system_memory: Option<u64>,
-    ) -> Result<GpuEngine, EngineError> {
-        if !(on.share > 0.0 && on.share <= 1.0) {
-            return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
-        }
-        let budget = Budget { system_memory };
-        let open =
-            |is_trial: bool| Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16, is_trial.then_some(budget));
-        let engine = GpuEngine::fitting(open, &shape, options, base)?;
-        Ok(GpuEngine { share: on.share, ..engine })
-    }
-
-    /// Free memory can only be found by trying. This halves the micro-batch until it fits, and uses activation
-    /// checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt opens it
-    /// again. `open` gives a device with a memory budget for such a trial, and one without for training, during which the budget may fall.
-    fn fitting(
-        open: impl Fn(bool) -> Result<Arc<Gpu>, GpuError>,
-        shape: &TrainedShape,
-        options: EngineOptions,
-        base: Option<&MappedModel>,
-    ) -> Result<GpuEngine, EngineError> {
-        let mut sequences = options.batch;
-        let mut keep = if options.optimizer == Optimizer::None { Keep::Latest } else { Keep::Everything };
-        shape.check()?;
-        options.check(shape.shape())?;
-        loop {
-            let gpu = open(true)?;
-            match GpuEngine::allocated_for(&gpu, shape.clone(), options, sequences, keep, base) {
-                Err(EngineError::Gpu(GpuError::TooSmall { .. })) if sequences > 1 => {
-                    sequences = sequences.div_ceil(2);
-                }
-                Err(EngineError::Gpu(GpuError::TooSmall { .. })) if keep == Keep::Everything => {
-                    keep = Keep::Blocks;
-                }
-                made => break made.map(|_| gpu.keep_tiles())?,
-            }
-        }
-        let gpu = open(false)?;
-        let monitor = Some(Box::new(self_test::run(&gpu, shape, options.optimizer)?));
-        Ok(GpuEngine {
-            monitor,
-            ..GpuEngine::with_base(&gpu, shape.clone(), options, sequences, keep, base)?
-        })
-    }
-
     /// Whether the GPU engine supports this model: language models and MLPs with suitable dimensions.
     #[must_use]
     pub fn trains(shape: &Shape) -> bool {
@@ -204,6 +135,13 @@ impl GpuEngine {
     pub(super) fn step(&self) -> impl Iterator<Item = &Dispatch> {
         let Passes { forward, backward, .. } = &self.passes;
         forward.iter().chain(backward).chain(&self.update)
+    }
+
+    /// The dispatches of a training step with all its passes, for timing.
+    pub(super) fn whole_step(&self) -> impl Iterator<Item = &Dispatch> {
+        let Passes { forward, backward, .. } = &self.passes;
+        let pass = forward.iter().chain(backward).chain(self.parts.iter().flat_map(|parts| &parts.add));
+        std::iter::repeat_n(pass, self.options.batch.div_ceil(self.sequences)).flatten().chain(&self.update)
     }
 
     pub(super) fn gpu(&self) -> &Gpu {
@@ -244,26 +182,13 @@ impl GpuEngine {
         self.steps += 1;
         let ramp = if self.ramp == 0 { 1.0 } else { (self.steps as f32 / self.ramp as f32).min(1.0) };
         self.outcomes.begin(&self.gpu, &self.numbers(batch, learning_rate * ramp));
-        let begun = Instant::now();
         let submission = self.submit_step(batch);
         self.pending += 1;
-        if self.share < 1.0 {
-            self.gpu.wait()?;
-            self.rest(begun);
-            return Ok(());
-        }
         self.under_way.push_back(submission);
         if self.under_way.len() > AHEAD {
             self.gpu.wait_for(self.under_way.pop_front())?;
         }
         Ok(())
-    }
-
-    /// Leaves the GPU idle for the others' share of the time since `begun`.
-    fn rest(&self, begun: Instant) {
-        if self.share < 1.0 {
-            std::thread::sleep(begun.elapsed().mul_f32(1.0 / self.share - 1.0));
-        }
     }
 
     /// Submits a step, in several passes if its samples do not fit into one.

@@ -4,8 +4,15 @@ use driftless_shaders as shaders;
 
 use super::epilogue::Epilogue;
 use super::pairs::Pairs;
-use super::tiles::SIDES;
+use super::tiles::{TILINGS, Tile, Tiling};
 use super::{Dispatch, Gpu, Kernel, View};
+
+/// A split depth gives at most this many workgroups, which fill the largest GPUs. It also bounds the partial sums to 16 MiB.
+const ENOUGH_WORKGROUPS: usize = 256;
+/// The least depth of each part.
+const MIN_DEPTH: usize = 256;
+/// A product with a dimension below this, such as one with a LoRA matrix, stays in f32.
+const THIN: usize = 64;
 
 /// The sizes of a product (rows, columns) = a b, and how its operands are stored. What lies along a stored row has to be a
 /// multiple of four.
@@ -22,6 +29,10 @@ pub(crate) struct Product {
     pub batch: usize,
     /// Which columns are paired. This requires a transposed b.
     pub pairs: Pairs,
+    /// If a is some columns of a wider matrix: the first of them, and the length of that matrix's rows.
+    pub a_within: Option<[usize; 2]>,
+    /// Whether the result is known to be symmetric, so that half of it is copied. The epilogue must store one matrix in f32.
+    pub is_symmetric: bool,
 }
 
 impl Product {
@@ -35,6 +46,8 @@ impl Product {
             b_transposed: false,
             batch: 1,
             pairs: Pairs::NONE,
+            a_within: None,
+            is_symmetric: false,
         }
     }
 
@@ -53,6 +66,11 @@ impl Product {
         Product { pairs, ..self }
     }
 
+    /// With a stored from column `first` on, in rows of `stride` values.
+    pub(crate) fn a_within(self, first: usize, stride: usize) -> Product {
+        Product { a_within: Some([first, stride]), ..self }
+    }
+
     /// Workgroups with tiles of this side.
     fn tiles(&self, side: usize) -> usize {
         self.rows.div_ceil(side) * self.columns.div_ceil(side) * self.batch
@@ -64,285 +82,151 @@ impl Product {
         [128, 64].into_iter().find(|side| self.tiles(*side) >= 64).unwrap_or(32)
     }
 
-    fn kernel(&self, side: usize, files: &[&str]) -> Kernel {
-        let transposed =
-            |transposed, rows, columns| if transposed { (columns, rows) } else { (rows, columns) };
-        let (a_rows, a_columns) = transposed(self.a_transposed, self.rows, self.depth);
-        let (b_rows, b_columns) = transposed(self.b_transposed, self.depth, self.columns);
-        for along in [a_columns, b_columns, self.columns] {
+    /// The number of equal parts that the depth is split into.
+    fn splits(&self, gpu: &Gpu, tiling: Tiling) -> usize {
+        if !tiling.is_split || self.batch > 1 || self.is_symmetric {
+            return 1;
+        }
+        let most = (ENOUGH_WORKGROUPS / self.tiles(tiling.tile.side(gpu))).min(self.depth / MIN_DEPTH);
+        (2..=most).rfind(|splits| self.depth.is_multiple_of(4 * splits)).unwrap_or(1)
+    }
+
+    /// The tilings that are worth timing.
+    pub(super) fn candidates(&self, gpu: &Gpu) -> impl Iterator<Item = Tiling> {
+        let is_cooperative = gpu.cooperative.is_some() && self.rows.min(self.columns).min(self.depth) >= THIN;
+        let possible =
+            TILINGS.into_iter().filter(move |tiling| is_cooperative || tiling.tile != Tile::Cooperative);
+        possible.filter(|tiling| !tiling.is_split || self.splits(gpu, *tiling) > 1)
+    }
+
+    /// The rows and columns of a as it is stored.
+    fn stored_a(&self) -> [usize; 2] {
+        if self.a_transposed { [self.depth, self.rows] } else { [self.rows, self.depth] }
+    }
+
+    /// Adds the constants of the result, and of its epilogue.
+    fn result(&self, kernel: Kernel, epilogue: Epilogue<'_>) -> Kernel {
+        epilogue
+            .constants(kernel)
+            .with("M", self.rows)
+            .with("N", self.columns)
+            .with("SUMMED", self.summed(epilogue) / 4)
+    }
+
+    /// The number of column sums that an epilogue stores.
+    fn summed(&self, epilogue: Epilogue<'_>) -> usize {
+        match epilogue {
+            Epilogue::WithSums { .. } => self.columns,
+            Epilogue::WithRowSums { .. } => self.rows,
+            _ => 0,
+        }
+    }
+
+    /// Adds the constants of the operands.
+    fn operands(&self, kernel: Kernel, splits: usize) -> Kernel {
+        let [a_rows, a_columns] = self.stored_a();
+        let [a_first, a_stride] = self.a_within.unwrap_or([0, a_columns]);
+        let [b_rows, b_stride] =
+            if self.b_transposed { [self.columns, self.depth] } else { [self.depth, self.columns] };
+        for along in [a_first, a_columns, a_stride, b_stride, self.columns] {
             debug_assert!(along.is_multiple_of(4), "{self:?}");
         }
         debug_assert!(self.b_transposed || self.pairs == Pairs::NONE, "{self:?}");
-        let name = match side {
-            128 => "matmul, tiles of 128",
-            64 => "matmul, tiles of 64",
-            _ => "matmul, tiles of 32",
+        let operand = |kernel: Kernel, name: &str, is_deep: bool, rows: usize, stride: usize| {
+            let step = if is_deep && splits > 1 { self.depth } else { rows * stride } / splits;
+            kernel
+                .with(&format!("{name}_DEEP"), is_deep.into())
+                .with(&format!("{name}_VECTORS"), stride / 4)
+                .with(&format!("{name}_STEP"), step / 4)
+                .with(&format!("{name}_LAST"), self.batch * rows * stride / 4 - 1)
         };
-        Kernel::new(name, &[&[shaders::MATMUL], files].concat())
+        let kernel = operand(kernel, "A", !self.a_transposed, a_rows, a_stride);
+        operand(kernel, "B", self.b_transposed, b_rows, b_stride)
+            .with("A_FIRST", a_first / 4)
             .with("PAIRED", self.pairs.end)
             .with("SPAN", self.pairs.span)
-            .with("M", self.rows)
-            .with("N", self.columns)
-            .with("K", self.depth)
-            .with("BATCH", self.batch)
-            .with("A_DEEP", (!self.a_transposed).into())
-            .with("A_VECTORS", a_columns / 4)
-            .with("A_SIZE", a_rows * a_columns / 4)
-            .with("B_DEEP", self.b_transposed.into())
-            .with("B_VECTORS", b_columns / 4)
-            .with("B_SIZE", b_rows * b_columns / 4)
-            .with("SIDE", side)
+            .with("K", self.depth / splits)
+            .with("SYMMETRIC", self.is_symmetric.into())
     }
 
     /// The dispatch that makes this product of `a` and `b`.
     pub(crate) fn dispatch(&self, gpu: &Gpu, a: View<'_>, b: View<'_>, epilogue: Epilogue<'_>) -> Dispatch {
-        let of = |side| self.dispatch_with(gpu, side, a, b, epilogue);
-        of(gpu.side(self, || SIDES.map(of)).unwrap_or_else(|| self.side()))
+        let of = |tiling| self.dispatch_with(gpu, tiling, a, b, epilogue);
+        of(gpu.tiling(self, of).unwrap_or_else(|| Tiling::whole(Tile::Floats(self.side()))))
     }
 
-    /// As [`Product::dispatch`], with tiles of 32, 64 or 128 on a side.
-    pub(crate) fn dispatch_with(
+    /// Makes the product of `a` and `b` with a given tiling.
+    pub(super) fn dispatch_with(
         &self,
         gpu: &Gpu,
-        side: usize,
+        tiling: Tiling,
         a: View<'_>,
         b: View<'_>,
         epilogue: Epilogue<'_>,
     ) -> Dispatch {
-        let kernel = self.kernel(side, epilogue.files()).with_stored("a", a).with_stored("b", b);
-        let kernel = epilogue.constants(kernel);
-        let groups = [self.columns.div_ceil(side) as u32, self.rows.div_ceil(side) as u32, self.batch as u32];
-        let flops = 2.0 * (self.batch * self.rows * self.columns) as f64 * self.depth as f64;
-        let buffers = [&[a, b], &epilogue.buffers()[..]].concat();
-        gpu.dispatch_in_parts(&kernel, &buffers, groups, flops)
+        let (size, splits) = (self.rows * self.columns, self.splits(gpu, tiling));
+        let tiles = |epilogue| self.dispatch_tiles(gpu, tiling.tile, splits, [a, b], epilogue);
+        if self.is_symmetric {
+            let (mirror, across) = (
+                Kernel::new("mirror", &[shaders::MIRROR]).with("N", self.rows),
+                self.rows.div_ceil(64) as u32,
+            );
+            return tiles(epilogue).followed_by(gpu.dispatch(
+                &mirror,
+                &epilogue.buffers()[..1],
+                [across, across, self.batch as u32],
+            ));
+        }
+        if splits == 1 {
+            return tiles(epilogue);
+        }
+        let partials = gpu.partial_sums([splits * size, splits * self.summed(epilogue)]);
+        let [into, sums] = [partials[0].all(), partials[1].all()];
+        let partial = match epilogue {
+            Epilogue::WithSums { .. } => Epilogue::WithSums { into, sums },
+            Epilogue::WithRowSums { .. } => Epilogue::WithRowSums { into, sums },
+            _ => Epilogue::Replace { into, scale: 1.0 },
+        };
+        let add = Kernel::new("add_partials", &[&[shaders::ADD_PARTIALS], epilogue.files()].concat());
+        let (add, buffers) = (
+            self.result(add, epilogue).with("SPLITS", splits),
+            [vec![into, sums], epilogue.buffers()].concat(),
+        );
+        let add = gpu.dispatch(&add, &buffers, [(size / 4).div_ceil(256) as u32, 1, 1]);
+        self.dispatch_tiles(gpu, tiling.tile, splits, [a, b], partial).followed_by(add)
+    }
+
+    fn dispatch_tiles(
+        &self,
+        gpu: &Gpu,
+        tile: Tile,
+        splits: usize,
+        [a, b]: [View<'_>; 2],
+        epilogue: Epilogue<'_>,
+    ) -> Dispatch {
+        let (side, kernel) =
+            (tile.side(gpu), Kernel::new(tile.name(), &[&[shaders::PRODUCT], epilogue.files()].concat()));
+        let kernel = self
+            .operands(self.result(kernel, epilogue), splits)
+            .with_stored("a", a)
+            .with_stored("b", b)
+            .with("SIDE", side);
+        let kernel = match gpu.cooperative.filter(|_| tile == Tile::Cooperative) {
+            Some(cooperative) => cooperative.complete(kernel),
+            None => Kernel::new(kernel.name, &[&kernel.source, shaders::MATMUL]),
+        };
+        let groups = [self.columns.div_ceil(side), self.rows.div_ceil(side), self.batch * splits];
+        let columns =
+            if self.is_symmetric { self.columns.midpoint(side).min(self.columns) } else { self.columns };
+        let flops = 2.0 * (self.batch * self.rows * columns) as f64 * self.depth as f64;
+        gpu.dispatch_in_parts(
+            &kernel,
+            &[vec![a, b], epilogue.buffers()].concat(),
+            groups.map(|count| count as u32),
+            flops,
+        )
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cpu::gelu::{bias_gelu, bias_gelu_backward};
-    use crate::cpu::matmul::{Matrix, Write, multiply};
-    use crate::cpu::mlp::{relu, relu_backward};
-    use crate::cpu::reduce::{add_bias, add_column_sums};
-    use crate::gpu::Array;
-    use crate::gpu::testing::{array, assert_close, gpu, random, values};
-
-    /// Products differ by the order of their sums: relative to 1 + the value, at a depth of up to 300 and inputs in [-1, 1]. The
-    /// largest difference found is 4e-6.
-    const TOLERANCE: f32 = 1e-5;
-
-    /// The product by the CPU's kernel.
-    fn expected(product: Product, a: &[f32], b: &[f32]) -> Vec<f32> {
-        let Product { rows, columns, depth, .. } = product;
-        let mut out = vec![0.0; rows * columns];
-        let a = match product.a_transposed {
-            true => Matrix::new(a, depth, rows, rows).transposed(),
-            false => Matrix::new(a, rows, depth, depth),
-        };
-        let b = match product.b_transposed {
-            true => Matrix::new(b, columns, depth, depth).transposed(),
-            false => Matrix::new(b, depth, columns, columns),
-        };
-        multiply(&mut out, columns, Write::Replace, 1.0, a, b);
-        out
-    }
-
-    fn run(dispatch: &Dispatch) {
-        gpu().run([dispatch]);
-        gpu().wait().unwrap();
-    }
-
-    /// Covers sizes next to tile borders, both operand layouts and all tile sizes. The two larger tiles sum in the
-    /// same order, so they give the same bits.
-    #[test]
-    fn products_are_those_of_the_cpu_at_odd_sizes() {
-        let cases = [
-            (Product::new(1, 4, 4), 1),
-            (Product::new(65, 68, 36), 2),
-            (Product::new(131, 132, 300), 3),
-            (Product::new(68, 60, 33).a_transposed(), 4),
-            (Product::new(132, 128, 77).a_transposed(), 5),
-            (Product::new(63, 64, 100).b_transposed(), 6),
-            (Product::new(129, 196, 20).b_transposed(), 7),
-            (Product::new(64, 256, 64), 8),
-        ];
-        for (product, seed) in cases {
-            let (a, b) = (
-                random(seed, product.rows * product.depth),
-                random(seed + 100, product.depth * product.columns),
-            );
-            let (a_there, b_there) = (array(&a), array(&b));
-            let into = array(&vec![f32::NAN; product.rows * product.columns]);
-            let expected: Vec<f32> = expected(product, &a, &b).iter().map(|value| 2.0 * value).collect();
-            let [_, medium, large] = [32, 64, 128].map(|side| {
-                let epilogue = Epilogue::Replace { into: into.all(), scale: 2.0 };
-                run(&product.dispatch_with(gpu(), side, a_there.all(), b_there.all(), epilogue));
-                let found = values(&into, product.rows * product.columns);
-                // Tiles of 32 sum in another order than the CPU, whose own errors then show: a difference of 1e-5 was found where
-                // they were 5e-6 from the exact product, and the CPU 9e-6.
-                let tolerance = if side == 32 { 2.0 * TOLERANCE } else { TOLERANCE };
-                assert_close(&found, &expected, tolerance, &format!("{product:?}, tiles of {side}"));
-                found
-            });
-            assert_eq!(medium, large, "{product:?}");
-        }
-    }
-
-    /// Times one, a value that is stored in 16 bits comes back rounded to 11 digits.
-    #[test]
-    fn operands_and_results_may_have_16_bits() {
-        let product = Product::new(70, 68, 68);
-        let one: Vec<f32> = (0..68 * 68).map(|place| f32::from(place % 69 == 0)).collect();
-        let x: Vec<f32> = random(1, 70 * 68).iter().map(|value| 1e3 * value).collect();
-        let (there, one, back) = (array(&x), array(&one), array(&x));
-        let halves = gpu().with_f16().activations("halves", x.len());
-        for (from, into) in [(&there, &halves), (&halves, &back)] {
-            let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
-            run(&product.dispatch(gpu(), from.all(), one.all(), epilogue));
-        }
-        // Drivers may truncate instead of rounding.
-        let rounded = |x: f32| (x.abs() / 1024.0).max(1e-7);
-        let found = values(&back, x.len());
-        assert!(found.iter().zip(&x).all(|(found, x)| (found - x).abs() <= rounded(*x)));
-        assert_ne!(found, x);
-
-        // Once as the input of a layer, and once transposed as for the weights' gradient.
-        let weights = random(2, 70 * 68);
-        let transposed = Product::new(68, 68, 70).a_transposed();
-        let into = array(&vec![0.0_f32; 68 * 68]);
-        let epilogue = Epilogue::Replace { into: into.all(), scale: 1e-3 };
-        run(&transposed.dispatch(gpu(), halves.all(), array(&weights).all(), epilogue));
-        let expected: Vec<f32> =
-            expected(transposed, &found, &weights).iter().map(|value| 1e-3 * value).collect();
-        assert_close(&values(&into, 68 * 68), &expected, TOLERANCE, "transposed");
-    }
-
-    #[test]
-    fn tiles_are_the_largest_that_fill_all_compute_units() {
-        assert_eq!(Product::new(1024, 1024, 64).side(), 128);
-        assert_eq!(Product::new(768, 384, 64).side(), 64);
-        assert_eq!(Product::new(128, 128, 64).side(), 32);
-        assert_eq!(Product { batch: 64, ..Product::new(128, 128, 64) }.side(), 128);
-    }
-
-    #[test]
-    fn a_batch_is_products_one_behind_the_other() {
-        let product = Product { batch: 3, ..Product::new(20, 12, 8) };
-        let (a, b) = (random(1, 3 * 20 * 8), random(2, 3 * 8 * 12));
-        let into = array(&vec![0.0_f32; 3 * 20 * 12]);
-        let epilogue = Epilogue::Add { into: into.all(), scale: 1.0 };
-        run(&product.dispatch(gpu(), array(&a).all(), array(&b).all(), epilogue));
-        let found = values(&into, 3 * 20 * 12);
-        for index in 0..3 {
-            let expected = expected(product, &a[index * 160..], &b[index * 96..]);
-            assert_close(&found[index * 240..][..240], &expected, TOLERANCE, "a batch");
-        }
-    }
-
-    struct Operands {
-        product: Product,
-        plain: Vec<f32>,
-        a: Array,
-        b: Array,
-        bias: Vec<f32>,
-        beside: Vec<f32>,
-    }
-
-    fn operands() -> Operands {
-        let product = Product::new(67, 76, 24);
-        let (a, b) = (random(1, 67 * 24), random(2, 24 * 76));
-        Operands {
-            product,
-            plain: expected(product, &a, &b),
-            a: array(&a),
-            b: array(&b),
-            bias: random(3, 76),
-            beside: random(4, 67 * 76),
-        }
-    }
-
-    #[test]
-    fn bias_and_residual_are_added() {
-        let Operands { product, plain, a, b, bias, beside } = operands();
-        let (into, bias_there, before) = (array(&beside), array(&bias), array(&beside));
-        let with_bias: Vec<f32> = plain.iter().enumerate().map(|(i, value)| value + bias[i % 76]).collect();
-        let epilogue = Epilogue::Bias { into: into.all(), bias: bias_there.all() };
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        assert_close(&values(&into, plain.len()), &with_bias, TOLERANCE, "bias");
-        let epilogue =
-            Epilogue::Residual { into: into.all(), bias: Some(bias_there.all()), before: before.all() };
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        let expected: Vec<f32> = with_bias.iter().zip(&beside).map(|(a, b)| a + b).collect();
-        assert_close(&values(&into, plain.len()), &expected, TOLERANCE, "residual");
-    }
-
-    #[test]
-    fn gelu_and_its_derivative_match_the_cpu() {
-        let Operands { product, mut plain, a, b, bias, beside } = operands();
-        let (expanded, active, into) = (array(&beside), array(&beside), array(&beside));
-        let bias_there = array(&bias);
-        let epilogue =
-            Epilogue::Gelu { expanded: expanded.all(), bias: bias_there.all(), active: active.all() };
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        let (mut derivative, mut out) = (plain.clone(), vec![0.0; plain.len()]);
-        bias_gelu(&mut plain, &bias, &mut out);
-        assert_close(&values(&expanded, plain.len()), &plain, TOLERANCE, "before GELU");
-        assert_close(&values(&active, plain.len()), &out, TOLERANCE, "GELU");
-
-        let epilogue = Epilogue::GeluBackward { into: into.all(), expanded: expanded.all() };
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        bias_gelu_backward(&plain, &mut out, &mut derivative, &mut [0.0; 76]);
-        assert_close(&values(&into, plain.len()), &derivative, TOLERANCE, "GELU backward");
-    }
-
-    #[test]
-    fn relu_and_its_derivative_match_the_cpu() {
-        let Operands { product, plain, a, b, bias, beside } = operands();
-        let (active, bias_there) = (array(&beside), array(&bias));
-        let epilogue = Epilogue::Relu { into: active.all(), bias: bias_there.all() };
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        let mut expected = plain.clone();
-        add_bias(&mut expected, &bias);
-        relu(&mut expected);
-        let mut found = values(&active, plain.len());
-        assert_close(&found, &expected, TOLERANCE, "ReLU");
-
-        run(&product.dispatch(gpu(), a.all(), b.all(), Epilogue::ReluBackward { active: active.all() }));
-        relu_backward(&mut found, &plain);
-        assert_close(&values(&active, plain.len()), &found, TOLERANCE, "ReLU backward");
-
-        // NaN must not turn into zero.
-        gpu().write(&bias_there, 5, &[f32::NAN]);
-        run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        assert!(values(&active, 76)[5].is_nan());
-    }
-
-    #[test]
-    fn the_gradient_of_weights_comes_with_that_of_their_bias() {
-        let product = Product::new(72, 140, 45).a_transposed();
-        let (a, b) = (random(1, 72 * 45), random(2, 140 * 45));
-        let (a_there, b_there) = (array(&a), array(&b));
-        for side in [32, 64, 128] {
-            let (into, sums) = (array(&vec![9.0_f32; 72 * 140]), array(&[9.0_f32; 140]));
-            let epilogue = Epilogue::WithSums { into: into.all(), sums: sums.all() };
-            run(&product.dispatch_with(gpu(), side, a_there.all(), b_there.all(), epilogue));
-            assert_close(&values(&into, 72 * 140), &expected(product, &a, &b), TOLERANCE, "weights");
-            let columns = |of: &[f32], width| {
-                let mut sums = vec![0.0; width];
-                add_column_sums(of, &mut sums);
-                sums
-            };
-            assert_close(&values(&sums, 140), &columns(&b, 140), TOLERANCE, "bias");
-            let epilogue = Epilogue::WithRowSums { into: into.all(), sums: sums.all() };
-            run(&product.dispatch_with(gpu(), side, a_there.all(), b_there.all(), epilogue));
-            assert_close(
-                &values(&into, 72 * 140),
-                &expected(product, &a, &b),
-                TOLERANCE,
-                "transposed weights",
-            );
-            assert_close(&values(&sums, 72), &columns(&a, 72), TOLERANCE, "bias of transposed weights");
-        }
-    }
-}
+mod tests;

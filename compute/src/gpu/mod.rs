@@ -4,7 +4,7 @@
 //! groups are created once, and a step replays a list of [`Dispatch`]es. Losses and norms stay on the GPU until they
 //! are requested, so a step needs no readback.
 //!
-//! Two runs on one GPU with the same tile sizes (`tiles.rs`) give the same bits, because sums have a fixed order and
+//! Two runs on one GPU with the same tilings (`tiles.rs`) give the same bits, because sums have a fixed order and
 //! there are no float atomics. Other GPUs may round differently, so no replicated value may be computed here.
 
 mod adapter;
@@ -13,6 +13,7 @@ mod arrangement;
 mod array;
 mod attention;
 pub mod bench;
+mod cooperative;
 mod cross_entropy;
 mod decoder;
 mod device;
@@ -44,6 +45,7 @@ mod update;
 
 pub use adapter::{Adapter, AdapterChoice, adapters};
 pub(crate) use array::Array;
+pub use cooperative::allow_cooperative_matrices;
 pub(crate) use device::Gpu;
 pub use engine::{GpuEngine, GpuOptions};
 pub use error::GpuError;
@@ -52,5 +54,7 @@ pub(crate) use kernel::{Kernel, View};
 pub use perturbation::Perturbation;
 pub(crate) use submission::Dispatch;
 
+#[cfg(test)]
+mod spirv;
 #[cfg(test)]
 mod testing;

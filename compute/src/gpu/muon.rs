@@ -11,7 +11,7 @@ use super::lanes::{self, SUMS};
 use super::matmul::Product;
 use super::update::{NUMBERS, Outcomes};
 use super::{Array, Dispatch, Gpu, Kernel};
-use crate::optimizer::muon::{Block, COEFFICIENTS, ITERATIONS};
+use crate::optimizer::muon::{Block, COEFFICIENTS, iterations};
 
 /// The most values that are orthogonalised together, unless one tensor has more. It bounds the scratch space.
 const AT_ONCE: usize = 1 << 26;
@@ -34,6 +34,8 @@ struct Scratch {
     /// (count, side, side): the smaller of the two products of a matrix with itself, and its polynomial.
     square: Array,
     polynomial: Array,
+    /// Two more of that size, for iterations that are taken at once.
+    spare: [Array; 2],
     /// (count, shares)
     squares: Array,
 }
@@ -48,15 +50,20 @@ pub(super) fn dispatches(
     arrays: [&Array; 3],
 ) -> Vec<Dispatch> {
     let groups = groups(blocks, arrangement, arrays[0], gpu.most_bound().min(AT_ONCE));
-    let array = |name, each: fn(&Group) -> usize| {
+    let array = |name, each: &dyn Fn(&Group) -> usize| {
         gpu.array(name, groups.iter().map(|group| group.places.len() * each(group)).max().unwrap_or(0))
     };
     let scratch = Scratch {
-        x: array("Muon's matrices", |group| group.rows * group.columns),
-        next: array("Muon's next matrices", |group| group.rows * group.columns),
-        square: array("Muon's squares", |group| group.rows.min(group.columns).pow(2)),
-        polynomial: array("Muon's polynomials", |group| group.rows.min(group.columns).pow(2)),
-        squares: array("Muon's norms", Group::shares),
+        x: array("Muon's matrices", &|group| group.rows * group.columns),
+        next: array("Muon's next matrices", &|group| group.rows * group.columns),
+        square: array("Muon's squares", &|group| group.side().pow(2)),
+        polynomial: array("Muon's polynomials", &|group| group.side().pow(2)),
+        spare: [(); 2].map(|()| {
+            array("Muon's products", &|group| {
+                if group.iterations(gpu)[0] > 1 { group.side().pow(2) } else { 0 }
+            })
+        }),
+        squares: array("Muon's norms", &Group::shares),
     };
     groups.iter().flat_map(|group| group.dispatches(gpu, &scratch, outcomes, momentum_of, arrays)).collect()
 }
@@ -88,6 +95,14 @@ fn groups(blocks: &[Block], arrangement: &Arrangement, array: &Array, most: usiz
 }
 
 impl Group {
+    fn side(&self) -> usize {
+        self.rows.min(self.columns)
+    }
+
+    fn iterations(&self, gpu: &Gpu) -> &'static [usize] {
+        iterations(self.rows, self.columns, gpu.cooperative.is_some())
+    }
+
     fn shares(&self) -> usize {
         (self.rows * self.columns / 4).div_ceil(256)
     }
@@ -123,8 +138,8 @@ impl Group {
             gpu.dispatch(&scale, &[squares.all(), x.all()], each),
         ];
         let (mut x, mut next) = (x, next);
-        for _ in 0..ITERATIONS {
-            dispatches.extend(self.iteration(gpu, scratch, x, next));
+        for count in self.iterations(gpu) {
+            dispatches.extend(self.iterate(gpu, scratch, *count, x, next));
             std::mem::swap(&mut x, &mut next);
         }
         let buffers = [places.all(), x.all(), parameters, outcomes.numbers(), outcomes.outcomes()];
@@ -132,35 +147,33 @@ impl Group {
         dispatches
     }
 
-    /// `next` = one Newton-Schulz iteration of `x`. A tall matrix is multiplied from the right, so nothing is
+    /// `next` = `count` Newton-Schulz iterations of `x`. A tall matrix is multiplied from the right, so nothing is
     /// transposed.
-    fn iteration(&self, gpu: &Gpu, scratch: &Scratch, x: &Array, next: &Array) -> [Dispatch; 3] {
-        let batch = self.places.len();
-        let (side, long) = (self.rows.min(self.columns), self.rows.max(self.columns));
-        let tall = self.rows > self.columns;
-        let [first, second, third] = COEFFICIENTS;
-        let Scratch { square, polynomial, .. } = scratch;
-        let of_itself = match tall {
-            true => Product::new(side, side, long).a_transposed(),
-            false => Product::new(side, side, long).b_transposed(),
+    fn iterate(&self, gpu: &Gpu, scratch: &Scratch, count: usize, x: &Array, next: &Array) -> Vec<Dispatch> {
+        let (batch, side, tall) = (self.places.len(), self.side(), self.rows > self.columns);
+        let symmetric = |depth| Product { batch, is_symmetric: true, ..Product::new(side, side, depth) };
+        let multiply = |product: Product, a: &Array, b: &Array, into: &Array| {
+            product.dispatch(gpu, a.all(), b.all(), Epilogue::Replace { into: into.all(), scale: 1.0 })
         };
-        let into = Epilogue::Replace { into: square.all(), scale: 1.0 };
-        let schulz = Epilogue::Polynomial {
-            into: polynomial.all(),
-            square: square.all(),
-            coefficients: [first, second, third],
+        let Scratch { square, polynomial: total, spare: [latest, free], .. } = scratch;
+        let polynomial = |into: &Array| {
+            let epilogue =
+                Epilogue::Polynomial { into: into.all(), square: square.all(), coefficients: COEFFICIENTS };
+            symmetric(side).dispatch(gpu, square.all(), square.all(), epilogue)
         };
-        let product = Product { batch, ..Product::new(self.rows, self.columns, side) };
-        let (a, b) = if tall { (x, polynomial) } else { (polynomial, x) };
-        [
-            Product { batch, ..of_itself }.dispatch(gpu, x.all(), x.all(), into),
-            Product { batch, ..Product::new(side, side, side) }.dispatch(
-                gpu,
-                square.all(),
-                square.all(),
-                schulz,
-            ),
-            product.dispatch(gpu, a.all(), b.all(), Epilogue::Replace { into: next.all(), scale: 1.0 }),
-        ]
+        let of_itself =
+            if tall { symmetric(self.rows).a_transposed() } else { symmetric(self.columns).b_transposed() };
+        let mut all = vec![multiply(of_itself, x, x, square), polynomial(total)];
+        let (mut applied, mut total, mut free) = (total, total, free);
+        for _ in 1..count {
+            all.push(multiply(symmetric(side), square, applied, free));
+            all.push(multiply(symmetric(side), applied, free, square));
+            all.push(polynomial(latest));
+            all.push(multiply(symmetric(side), latest, total, free));
+            (applied, total, free) = (latest, free, total);
+        }
+        let (a, b) = if tall { (x, total) } else { (total, x) };
+        all.push(multiply(Product { batch, ..Product::new(self.rows, self.columns, side) }, a, b, next));
+        all
     }
 }

@@ -4,6 +4,7 @@ use driftless_shaders as shaders;
 
 use super::{Array, Gpu, Kernel, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 /// The floating-point operations per submission: a fifth of a second on the slowest useful GPU.
 pub(super) const MOST_FLOPS: f64 = 1e11;
@@ -15,14 +16,23 @@ pub(crate) struct Dispatch {
     pub name: &'static str,
     /// The floating-point operations of a matrix product or of attention.
     pub flops: f64,
-    pipeline: wgpu::ComputePipeline,
-    bindings: wgpu::BindGroup,
     parts: Vec<Part>,
 }
 
+impl Dispatch {
+    /// With a cheap kernel that completes this one's result.
+    pub(super) fn followed_by(mut self, next: Dispatch) -> Dispatch {
+        self.parts.extend(next.parts);
+        self
+    }
+}
+
 /// A box of a kernel's workgroups.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Part {
+    pipeline: wgpu::ComputePipeline,
+    bindings: wgpu::BindGroup,
+    flops: f64,
     /// Where it begins, unless it is the whole grid.
     origin: Option<wgpu::BindGroup>,
     groups: [u32; 3],
@@ -65,8 +75,8 @@ impl Gpu {
             layout: &pipeline.get_bind_group_layout(0),
             entries: &entries,
         });
-        let parts = vec![Part { origin: None, groups }];
-        Dispatch { name: kernel.name, flops: 0.0, pipeline, bindings, parts }
+        let parts = vec![Part { pipeline, bindings, flops: 0.0, origin: None, groups }];
+        Dispatch { name: kernel.name, flops: 0.0, parts }
     }
 
     /// As [`Gpu::dispatch`], in as many parts as `flops` operations need. The kernel adds `first_group()` to its
@@ -81,13 +91,16 @@ impl Gpu {
         let is_whole = flops <= self.most_flops;
         let grid = if is_whole { shaders::WHOLE_GRID } else { shaders::PART_OF_GRID };
         let kernel = Kernel::new(kernel.name, &[&kernel.source, grid]);
-        let whole = Dispatch { flops, ..self.dispatch(&kernel, buffers, groups) };
-        if is_whole {
-            return whole;
-        }
-        let most = groups.map(f64::from).iter().product::<f64>() * self.most_flops / flops;
-        let part = |(origin, groups)| Part { origin: Some(self.origin(&whole.pipeline, origin)), groups };
-        Dispatch { parts: boxes(groups, most as u32).into_iter().map(part).collect(), ..whole }
+        let whole = self.dispatch(&kernel, buffers, groups);
+        let count = |groups: [u32; 3]| groups.map(f64::from).iter().product::<f64>();
+        let part = |(origin, own)| Part {
+            flops: flops * count(own) / count(groups),
+            origin: (!is_whole).then(|| self.origin(&whole.parts[0].pipeline, origin)),
+            groups: own,
+            ..whole.parts[0].clone()
+        };
+        let most = if is_whole { u32::MAX } else { (count(groups) * self.most_flops / flops) as u32 };
+        Dispatch { name: kernel.name, flops, parts: boxes(groups, most).into_iter().map(part).collect() }
     }
 
     fn origin(&self, pipeline: &wgpu::ComputePipeline, origin: [u32; 3]) -> wgpu::BindGroup {
@@ -102,26 +115,33 @@ impl Gpu {
         })
     }
 
-    /// Submits these dispatches in order, in as many submissions as their operations need.
+    /// Submits these dispatches in order, in as many submissions as their operations need. After each, the GPU rests for the share of the
+    /// time that is its owner's.
     pub(crate) fn run<'a>(
         &self,
         dispatches: impl IntoIterator<Item = &'a Dispatch>,
     ) -> wgpu::SubmissionIndex {
-        let parts_of = |dispatch: &'a Dispatch| dispatch.parts.iter().map(move |part| (dispatch, part));
-        let (counter, mut parts) = (self.counter(), dispatches.into_iter().flat_map(parts_of).peekable());
+        let (counter, mut parts) =
+            (self.counter(), dispatches.into_iter().flat_map(|dispatch| &dispatch.parts).peekable());
         loop {
             let mut encoder = self.device.create_command_encoder(&wgpu::CommandEncoderDescriptor::default());
             let mut pass = encoder.begin_compute_pass(&wgpu::ComputePassDescriptor::default());
             let mut flops = 0.0;
-            while let Some((dispatch, part)) = parts.next_if(|_| flops < self.most_flops) {
-                record(&mut pass, dispatch, part);
-                flops += dispatch.flops / dispatch.parts.len() as f64;
+            while let Some(part) = parts.next_if(|_| flops < self.most_flops) {
+                record(&mut pass, part);
+                flops += part.flops;
             }
-            record(&mut pass, &counter.count, &counter.count.parts[0]);
+            record(&mut pass, &counter.count.parts[0]);
             drop(pass);
             let mut submitted = counter.submitted();
             *submitted = submitted.wrapping_add(1);
-            let submission = self.queue.submit([encoder.finish()]);
+            let commands = encoder.finish();
+            let (begun, submission) = (Instant::now(), self.queue.submit([commands]));
+            drop(submitted);
+            // A failure is reported when a result is read.
+            if self.share < 1.0 && self.wait().is_ok() {
+                (self.sleep)(begun.elapsed().mul_f32(1.0 / self.share - 1.0));
+            }
             if parts.peek().is_none() {
                 return submission;
             }
@@ -137,10 +157,10 @@ impl Gpu {
     }
 }
 
-fn record(pass: &mut wgpu::ComputePass<'_>, dispatch: &Dispatch, part: &Part) {
+fn record(pass: &mut wgpu::ComputePass<'_>, part: &Part) {
     let [x, y, z] = part.groups;
-    pass.set_pipeline(&dispatch.pipeline);
-    pass.set_bind_group(0, &dispatch.bindings, &[]);
+    pass.set_pipeline(&part.pipeline);
+    pass.set_bind_group(0, &part.bindings, &[]);
     if let Some(origin) = &part.origin {
         pass.set_bind_group(1, origin, &[]);
     }

@@ -1,20 +1,49 @@
 //! Helpers for the kernels' tests: one shared device, random values and comparisons.
 
-use super::{AdapterChoice, Array, Gpu};
+use super::cooperative::Cooperative;
+use super::{Array, Gpu, GpuOptions, Kernel};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use std::sync::{Arc, OnceLock};
 
 /// The one device of the test process, because software drivers can fail with several. `./test` makes sure that there
 /// is a driver.
-pub(crate) fn gpu() -> &'static Arc<Gpu> {
+fn device() -> &'static Arc<Gpu> {
     static GPU: OnceLock<Arc<Gpu>> = OnceLock::new();
-    GPU.get_or_init(|| match Gpu::open(&AdapterChoice::Best, None, false, None) {
+    GPU.get_or_init(|| match Gpu::open(&GpuOptions::default(), true, None) {
         Ok(gpu) => gpu,
         Err(error) => {
             panic!("{error}; a software renderer is enough for tests: apt-get install mesa-vulkan-drivers")
         }
     })
+}
+
+/// The device, with all products in f32.
+pub(crate) fn gpu() -> &'static Arc<Gpu> {
+    static GPU: OnceLock<Arc<Gpu>> = OnceLock::new();
+    GPU.get_or_init(|| device().with(|gpu| gpu.cooperative = None))
+}
+
+/// The device with its cooperative matrices, or with emulated ones if it has none.
+pub(super) fn cooperative() -> Arc<Gpu> {
+    if has_matrix_units() { device().with(|_| ()) } else { emulating(8, 8) }
+}
+
+pub(super) fn has_matrix_units() -> bool {
+    device().cooperative.is_some()
+}
+
+/// The device with matrices of this size, which are emulated unless they are its own.
+pub(super) fn emulating(unit: usize, subgroups: usize) -> Arc<Gpu> {
+    let threads = (subgroups * gpu().device.adapter_info().subgroup_max_size as usize).clamp(32, 256);
+    gpu().with(|gpu| gpu.cooperative = Some(Cooperative { unit, threads }))
+}
+
+pub(super) fn emulated_if_needed(kernel: &Kernel, gpu: &Gpu) -> Kernel {
+    let is_missing = |wanted: &Cooperative| device().cooperative.is_none_or(|own| own.unit != wanted.unit);
+    let Some(missing) = gpu.cooperative.filter(is_missing) else { return kernel.clone() };
+    let source = kernel.source.replace(&missing.operations(), include_str!("cooperative_emulation.wgsl"));
+    Kernel { source, ..*kernel }
 }
 
 /// `len` values between -1 and 1.

@@ -8,21 +8,30 @@
 //!
 //! A GPT's fused matrix of queries, keys and values is three matrices. A matrix with more rows than columns is transposed, so
 //! that A is the smaller of the two products.
+//!
+//! An oblong matrix takes several iterations at once (Gram Newton-Schulz). With the polynomial P of A, an iteration turns X into P X, and so
+//! A into P A P. Only the product of the polynomials is applied to X. All these small matrices commute, so their products are symmetric.
 
-use crate::cpu::matmul::{Matrix, Write, multiply};
+use crate::cpu::matmul::{Matrix, Write, bf16, multiply, multiply_symmetric};
 use crate::cpu::reduce::sum_of_squares;
-use crate::cpu::tasks;
 use crate::cpu::transpose::transpose_dense;
+use crate::cpu::{Buffer, tasks};
+use crate::ending;
 use crate::model::{Family, GptShape, LanguageShape, Shape, Tensor};
 use std::ops::Range;
 
-/// Newton-Schulz iterations, and the coefficients of X, A X and A A X.
-pub(crate) const ITERATIONS: usize = 5;
+/// The coefficients of X, A X and A A X.
 pub(crate) const COEFFICIENTS: [f32; 3] = [3.4445, -4.7750, 2.0315];
 /// The root mean square of an update's values, per unit of rate: about AdamW's.
 pub(crate) const SCALE: f32 = 0.2;
 /// Smaller norms count as zero, because their squares underflow.
 const SMALLEST_NORM: f64 = 1e-15;
+
+/// How many of the five iterations are taken at once, in turn. Each magnifies the rounding errors of A up to twelvefold, so A is computed
+/// from X again after three, and after every one if the products have operands of 16 bits.
+pub(crate) fn iterations(rows: usize, columns: usize, has_16_bits: bool) -> &'static [usize] {
+    if has_16_bits || rows.max(columns) < 2 * rows.min(columns) { &[1; 5] } else { &[2, 3] }
+}
 
 /// The hyperparameters of Muon.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -112,10 +121,10 @@ pub(crate) struct MuonValues<'a> {
 
 /// One thread's buffers.
 pub(crate) struct Scratch {
-    x: Vec<f32>,
-    next: Vec<f32>,
-    a: Vec<f32>,
-    b: Vec<f32>,
+    x: Buffer,
+    next: Buffer,
+    a: Buffer,
+    b: Buffer,
 }
 
 impl Scratch {
@@ -124,10 +133,10 @@ impl Scratch {
         let largest = blocks.iter().map(|block| block.rows * block.columns).max().unwrap_or(0);
         let side = blocks.iter().map(|block| block.rows.min(block.columns)).max().unwrap_or(0);
         Scratch {
-            x: vec![0.0; largest],
-            next: vec![0.0; largest],
-            a: vec![0.0; side * side],
-            b: vec![0.0; side * side],
+            x: Buffer::zeros(largest),
+            next: Buffer::zeros(largest),
+            a: Buffer::zeros(side * side),
+            b: Buffer::zeros(side * side),
         }
     }
 }
@@ -154,6 +163,10 @@ pub(crate) fn update(step: MuonStep, block: &Block, values: MuonValues<'_>, scra
             }
         });
         orthogonalise(scratch, rows, columns);
+        if ending::is_near() {
+            // Products were skipped, so this is no update.
+            return;
+        }
         tasks::by_rows((&scratch.x, columns), (parameters, stride), |o, parameters| {
             for (parameters, o) in parameters.chunks_exact_mut(stride).zip(o.chunks_exact(columns)) {
                 for (parameter, o) in parameters[place.clone()].iter_mut().zip(o) {
@@ -179,23 +192,45 @@ fn orthogonalise(scratch: &mut Scratch, rows: usize, columns: usize) {
     }
     let scale = (1.0 / norm) as f32;
     x[..n * m].iter_mut().for_each(|value| *value *= scale);
-    for _ in 0..ITERATIONS {
-        let [first, second, third] = COEFFICIENTS;
-        let (a, b) = (&mut a[..n * n], &mut b[..n * n]);
-        let view = Matrix::new(&x[..n * m], n, m, m);
-        // A transposed copy costs less than the matrix library's own packing of a transposed view.
-        transpose_dense(x, n, m, next);
-        multiply(a, n, Write::Replace, 1.0, view, Matrix::new(&next[..n * m], m, n, n));
-        let square = Matrix::new(a, n, n, n);
-        multiply(b, n, Write::Replace, third, square, square);
-        tasks::by_rows((a, n), (b, n), |a, b| b.iter_mut().zip(a).for_each(|(b, a)| *b += second * a));
-        b.iter_mut().step_by(n + 1).for_each(|diagonal| *diagonal += first);
+    for count in iterations(n, m, bf16::kernel_for([n; 3]).is_some()) {
+        let (a, b, view) = (&mut a[..n * n], &mut b[..n * n], Matrix::new(x, n, m, m));
+        multiply_symmetric(a, 1.0, view, view.transposed());
+        polynomial(a, b, n);
+        if *count > 1 {
+            iterate(count - 1, a, b, &mut next[..2 * n * n], n);
+        }
         multiply(&mut next[..n * m], m, Write::Replace, 1.0, Matrix::new(b, n, n, n), view);
         std::mem::swap(x, next);
     }
     if tall {
         transpose_dense(x, n, m, next);
         std::mem::swap(x, next);
+    }
+}
+
+/// `into` (N, N) = the polynomial of `a` (N, N).
+fn polynomial(a: &[f32], into: &mut [f32], n: usize) {
+    let ([first, second, third], square) = (COEFFICIENTS, Matrix::new(a, n, n, n));
+    multiply_symmetric(into, third, square, square);
+    tasks::by_rows((a, n), (into, n), |a, into| {
+        into.iter_mut().zip(a).for_each(|(into, a)| *into += second * a)
+    });
+    into.iter_mut().step_by(n + 1).for_each(|diagonal| *diagonal += first);
+}
+
+/// Multiplies `total`, the polynomial of `a`, by those of `count` further iterations. `spare` holds two more (N, N) matrices.
+fn iterate(count: usize, a: &mut [f32], total: &mut [f32], spare: &mut [f32], n: usize) {
+    let product = |into: &mut [f32], left: &[f32], right: &[f32]| {
+        multiply_symmetric(into, 1.0, Matrix::new(left, n, n, n), Matrix::new(right, n, n, n));
+    };
+    let (latest, result) = spare.split_at_mut(n * n);
+    for index in 0..count {
+        let applied = if index == 0 { &*total } else { &*latest };
+        product(result, a, applied);
+        product(a, applied, result);
+        polynomial(a, latest, n);
+        product(result, latest, total);
+        tasks::by_rows((result, n), (total, n), |result, total| total.copy_from_slice(result));
     }
 }
 
@@ -246,7 +281,7 @@ mod tests {
         let mut scratch = Scratch::new(&[block]);
         scratch.x.copy_from_slice(x);
         orthogonalise(&mut scratch, rows, columns);
-        scratch.x
+        scratch.x.to_vec()
     }
 
     /// u^T O v
@@ -275,6 +310,26 @@ mod tests {
             let last = rows.min(columns) - 1;
             let smallest = between(&ns5(&x, rows, columns), &u[last], &v[last]);
             assert!((0.1..0.67).contains(&smallest), "{rows} x {columns}: {smallest}");
+        }
+    }
+
+    /// Each singular value follows the scalar iteration, also where the matrix is nearly singular.
+    #[test]
+    fn iterations_that_are_taken_at_once_or_in_bf16_have_the_values_of_the_formula() {
+        for (kernel, tolerance) in [(None, 1e-3), (Some(bf16::Bf16::EMULATED), 0.1)] {
+            for (rows, columns, condition) in [(70, 70, 1e2), (70, 140, 1e2), (280, 70, 1e4), (70, 280, 1e30)]
+            {
+                let (x, u, v) = with_condition(rows, columns, condition);
+                let (o, norm) = (bf16::with(kernel, || ns5(&x, rows, columns)), sum_of_squares(&x).sqrt());
+                for (u, v) in u.iter().zip(&v) {
+                    let next = |s: f64, _| 3.4445 * s - 4.7750 * s.powi(3) + 2.0315 * s.powi(5);
+                    let (found, expected) = (between(&o, u, v), (0..5).fold(between(&x, u, v) / norm, next));
+                    assert!(
+                        (found - expected).abs() < tolerance,
+                        "{kernel:?}, {rows} x {columns}: {found} instead of {expected}"
+                    );
+                }
+            }
         }
     }
 

@@ -216,6 +216,7 @@ fn say(engine: &GpuEngine) {
     let (_, bytes) = engine.allocated();
     let adapter = engine.adapter();
     tracing::info!("training on {}, using {} MB of GPU memory", adapter.name, bytes.div_ceil(1_000_000));
+    tracing::info!("cooperative matrices: {}", engine.cooperative_matrices());
     if adapter.software {
         tracing::warn!(
             "{} is a software renderer, not a GPU; the CPU engine (--device cpu) is much faster",

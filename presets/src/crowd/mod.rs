@@ -45,7 +45,8 @@ pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
     model.is_of_texts() && is_open && is_mean && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
 }
 
-/// The number of tokens that take as long as one step of Muon. That is 300 width^3 operations per layer, and a token 72 width^2.
+/// The number of tokens that take as long as one step of Muon at most. Its plain form has 300 width^3 operations per layer, and a token
+/// 72 width^2. The built-in engines save up to half of those, and PyTorch does not.
 #[doc(hidden)]
 #[must_use]
 pub fn muon_tokens(model: &Model) -> f64 {

@@ -6,6 +6,7 @@ use super::pool::Pool;
 use super::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
 use super::{Batch, CpuEngine, LARGE_WIDTH};
 use crate::cpu::matmul::bf16::Bf16;
+use crate::cpu::tasks::Mode;
 use crate::cpu::{Activations, Keep, Sizes};
 use crate::engine::EngineOptions;
 use crate::huggingface::{MappedModel, Quantization, save_weights};
@@ -49,7 +50,7 @@ fn threads_share_one_set_of_activations_and_change_no_bit() {
     let tokens = packed().repeat(2);
     for trained in trained(large()) {
         let [mut one, mut three, mut plain] = [1, 3, 1].map(|threads| wide_engine(&trained, threads));
-        plain.pool = Pool::Caller;
+        plain.pool = Pool::Caller(Mode::Whole);
         assert_eq!((three.workers.len(), three.shards.len()), (1, 2));
         let (loss, gradient) = loss_and_gradient(&mut one, &tokens);
         assert!(loss_and_gradient(&mut three, &tokens) == (loss, gradient.clone()));
@@ -66,15 +67,35 @@ fn threads_share_muon_and_change_no_bit() {
         let gradient = base(&with_rows(model));
         let [one, three, plain] = [(1, true), (3, true), (1, false)].map(|(threads, is_split)| {
             let mut engine =
-                CpuEngine::new(Shape::from(model), EngineOptions { threads, batch: 1, optimizer }).unwrap();
+                CpuEngine::new(Shape::from(model), EngineOptions { threads, batch: 1, optimizer })
+                    .unwrap()
+                    .in_f32();
             if !is_split {
-                engine.pool = Pool::Caller;
+                engine.pool = Pool::Caller(Mode::Whole);
             }
             engine.apply_gradient(&gradient, 1.0).unwrap();
             engine.parameters().to_vec()
         });
         assert!(one == three);
         assert_near(&one, &plain, "the parameters");
+    }
+}
+
+#[test]
+fn more_threads_than_shards_share_a_narrow_model_and_change_no_bit() {
+    let optimizer = Optimizer::Muon { muon: Muon::new(1.0), adamw: AdamW::default() };
+    for (width, bf16) in [(128, None), (192, Some(Bf16::EMULATED))] {
+        let shape = GptShape { layers: 1, heads: 4, width, context: 70, vocabulary: 67 };
+        let tokens: Vec<u32> = (0..7 * 71).map(|at| at * at % 67).collect();
+        let [one, others @ ..] = [1, 2, 3, 5, 16].map(|threads| {
+            let mut engine = CpuEngine::new(shape, EngineOptions { threads, batch: 7, optimizer }).unwrap();
+            assert!(engine.pool.install(crate::cpu::tasks::are_split));
+            engine.bf16 = bf16;
+            engine.write(0..shape.parameter_count(), &crate::rng::initialise(shape, 1));
+            let steps = [(); 2].map(|()| engine.step(Batch::Tokens(&tokens), 0.01).unwrap().loss);
+            (steps, engine.loss(Batch::Tokens(&tokens)).unwrap(), engine.parameters().to_vec())
+        });
+        assert!(others.iter().all(|other| *other == one), "width {width}");
     }
 }
 

@@ -56,17 +56,11 @@ impl CpuEngine {
         let parts = shards.len().min(samples);
         let of = |part: usize| batch.part(part * samples / parts..(part + 1) * samples / parts, samples);
         let sum = Sum::new(tensors, gradients);
-        let mut shares: Vec<Vec<(usize, &mut Shard)>> = workers.iter().map(|_| Vec::new()).collect();
-        for (part, shard) in shards[..parts].iter_mut().enumerate() {
-            shares[part % workers.len()].push((part, shard));
-        }
         let is_frozen = !values.adapters.is_empty();
-        pool.run(workers.iter_mut().zip(shares), |(Worker { passes, scratch_space, .. }, share)| {
-            for (part, Shard { embedded, nats }) in share {
-                let mut gradients = Gradients { sum: &sum, part, scratch_space, is_frozen };
-                *nats =
-                    bf16::with(kernel, || passes.gradient(values, of(part), scale, &mut gradients, embedded));
-            }
+        pool.run_jobs(workers, shards[..parts].iter_mut().enumerate(), |worker, (part, shard)| {
+            let (Worker { passes, scratch_space, .. }, Shard { embedded, nats }) = (worker, shard);
+            let mut gradients = Gradients { sum: &sum, part, scratch_space, is_frozen };
+            *nats = bf16::with(kernel, || passes.gradient(values, of(part), scale, &mut gradients, embedded));
         });
         if passes::embedded(trained) > 0 {
             let embedded =
@@ -93,13 +87,9 @@ impl CpuEngine {
         let mut scores = vec![Score::default(); samples.div_ceil(group)];
         let CpuEngine { parameters, base, workers, pool, .. } = self;
         let values = base.with(parameters);
-        let each = scores.len().div_ceil(workers.len()).max(1);
-        let tasks = workers.iter_mut().zip(scores.chunks_mut(each)).enumerate();
-        pool.run(tasks, |(index, (worker, scores))| {
-            for (place, score) in (index * each..).zip(scores) {
-                let range = place * group..((place + 1) * group).min(samples);
-                *score = worker.passes.score(values, batch.part(range, samples));
-            }
+        pool.run_jobs(workers, scores.iter_mut().enumerate(), |worker, (place, score)| {
+            let range = place * group..((place + 1) * group).min(samples);
+            *score = worker.passes.score(values, batch.part(range, samples));
         });
         ending::check()?;
         let total = scores.into_iter().fold(Score::default(), |total, score| total + score);

@@ -1,7 +1,8 @@
 //! Applies the optimizer's update to the parameters.
 
 use super::{CHUNK, CpuEngine, EngineError};
-use crate::optimizer::muon::{self, Block, MuonStep, MuonValues};
+use crate::cpu::matmul::bf16;
+use crate::optimizer::muon::{self, MuonStep, MuonValues};
 use crate::optimizer::{AdamW, Coefficients, Moments, Optimizer, Sgd, SgdStep, descend};
 
 impl CpuEngine {
@@ -61,25 +62,21 @@ impl CpuEngine {
         coefficients.scale
     }
 
-    /// Applies Muon, with one task per matrix.
+    /// Applies Muon, with one job per tensor.
     fn update_blocks(&mut self, step: MuonStep) {
-        let CpuEngine { gradients, parameters, first, blocks, workers, pool, .. } = self;
+        let CpuEngine { gradients, parameters, first, blocks, workers, pool, bf16: kernel, .. } = self;
         let gradients: &[f32] = gradients;
-        let mut shares: Vec<Vec<(&Block, MuonValues<'_>)>> = workers.iter().map(|_| Vec::new()).collect();
         let (mut parameters, mut first, mut at): (&mut [f32], &mut [f32], usize) = (parameters, first, 0);
-        for (index, block) in blocks.iter().enumerate() {
+        let jobs = blocks.iter().map(|block| {
             let (skip, len) = (block.range.start - at, block.range.len());
             let (values, rest) = std::mem::take(&mut parameters)[skip..].split_at_mut(len);
             let (momentum, behind) = std::mem::take(&mut first)[skip..].split_at_mut(len);
             (parameters, first, at) = (rest, behind, block.range.end);
             let gradients = &gradients[block.range.clone()];
-            let share = index % shares.len();
-            shares[share].push((block, MuonValues { parameters: values, momentum, gradients }));
-        }
-        pool.run(workers.iter_mut().zip(shares), |(worker, share)| {
-            for (block, values) in share {
-                muon::update(step, block, values, &mut worker.scratch);
-            }
+            (block, MuonValues { parameters: values, momentum, gradients })
+        });
+        pool.run_jobs(workers, jobs, |worker, (block, values)| {
+            bf16::with(*kernel, || muon::update(step, block, values, &mut worker.scratch));
         });
     }
 

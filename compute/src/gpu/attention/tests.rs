@@ -16,11 +16,15 @@ struct Results {
 
 /// Both passes on the device.
 fn on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Results {
+    packed_on_the_gpu(shape, qkv, output_gradients, &vec![0; shape.sequences * shape.length])
+}
+
+fn packed_on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32], firsts: &[u32]) -> Results {
     let [outputs, logarithms, means, qkv_gradients] =
         [output_gradients.len(), shape.kept(), shape.kept(), qkv.len()]
             .map(|len| array(&vec![f32::NAN; len]));
     let (qkv, output_gradients) = (array(qkv), array(output_gradients));
-    let firsts = array(&vec![0_u32; shape.sequences * shape.length]);
+    let firsts = array(firsts);
     let forward = shape.forward(gpu(), qkv.all(), firsts.all(), outputs.all(), logarithms.all());
     let passed = Passed {
         qkv: qkv.all(),
@@ -123,7 +127,9 @@ fn both_passes_agree_with_the_cpu_engine() {
 
 #[test]
 fn heads_that_share_keys_agree_with_the_definition_and_repeat_their_bits() {
-    for (sequences, length, heads, key_heads, depth) in [(2, 7, 6, 2, 8), (1, 70, 2, 1, 128)] {
+    for (sequences, length, heads, key_heads, depth) in
+        [(2, 7, 6, 2, 8), (1, 70, 2, 1, 128), (1, 135, 1, 1, 160)]
+    {
         let shape = Attention { sequences, length, heads, key_heads, depth, rotated: depth };
         let (qkv, output_gradients) = inputs(&shape);
         let found = on_the_gpu(&shape, &qkv, &output_gradients);
@@ -137,5 +143,36 @@ fn heads_that_share_keys_agree_with_the_definition_and_repeat_their_bits() {
             &format!("gradients, {shape:?}"),
         );
         assert!(found == on_the_gpu(&shape, &qkv, &output_gradients), "other bits, {shape:?}");
+    }
+}
+
+/// A masked NaN would still spoil the sums that it is multiplied into, unless its tile is skipped.
+#[test]
+fn tiles_of_another_packed_sequence_are_never_read() {
+    let half = Attention { sequences: 1, length: 64, heads: 1, key_heads: 1, depth: 8, rotated: 8 };
+    let (qkv, output_gradients) = inputs(&half);
+    let expected = by_definition(&half, &qkv, &output_gradients);
+    for own in 0..2 {
+        let packed = |values: &[f32]| {
+            [0, 1]
+                .map(|part| if part == own { values.to_vec() } else { vec![f32::NAN; values.len()] })
+                .concat()
+        };
+        let found = packed_on_the_gpu(
+            &Attention { length: 128, ..half },
+            &packed(&qkv),
+            &packed(&output_gradients),
+            &[[0; 64], [64; 64]].concat(),
+        );
+        for (found, expected) in
+            [(&found.outputs, &expected.outputs), (&found.qkv_gradients, &expected.qkv_gradients)]
+        {
+            assert_close(
+                &found[own * expected.len()..][..expected.len()],
+                expected,
+                TOLERANCE,
+                "one of two sequences",
+            );
+        }
     }
 }

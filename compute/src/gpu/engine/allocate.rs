@@ -100,7 +100,7 @@ impl GpuEngine {
             trained,
             gpu,
             options,
-            share: 1.0,
+            cooperative_fault: None,
             arrangement,
             parameters,
             base,

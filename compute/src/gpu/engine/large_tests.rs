@@ -2,11 +2,14 @@
 
 use super::tests::{GPT, LLAMA, MLP, engines, muon, same_curve_on, samples};
 use super::*;
+use crate::cpu::CpuEngine;
+use crate::cpu::benchmarks::{loss_after_300_steps, with_muon};
 use crate::cpu::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
 use crate::gpu::array::Memory;
-use crate::gpu::testing::{assert_close, gpu};
+use crate::gpu::testing::{assert_close, cooperative, gpu, has_matrix_units};
+use crate::gpu::tiles::{Tile, Tiling};
 use crate::huggingface::{Quantization, save_weights};
-use crate::model::LlamaShape;
+use crate::model::{GptShape, LlamaShape};
 
 const OPTIONS: EngineOptions = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::None };
 
@@ -117,4 +120,38 @@ fn a_matrix_that_the_driver_cannot_bind_is_named() {
     let (gpu, wide) = (Gpu::checking(limits, wgpu::Features::empty()), LlamaShape { hidden: 8192, ..LLAMA });
     let refused = GpuEngine::in_parts(&gpu, wide, OPTIONS, 1, Keep::Latest).unwrap_err().to_string();
     assert!(refused.contains("needs 3 MB in one piece, and the driver allows 2 MB"), "{refused}");
+}
+
+#[test]
+fn a_shared_gpu_rests_after_every_submission_of_a_step() {
+    thread_local!(static RESTS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+    let gpu =
+        gpu().with(|gpu| (gpu.most_flops, gpu.share, gpu.sleep) = (1e6, 0.5, |_| RESTS.set(RESTS.get() + 1)));
+    let (_, mut there) =
+        engines(&gpu, GPT.into(), EngineOptions { optimizer: Optimizer::default(), ..OPTIONS }, 1.0);
+    there.begin_step(samples(&GPT.into(), 1, 4).batch(), 1e-3).unwrap();
+    // The step has 10^7 operations.
+    assert!(RESTS.get() > 5 && RESTS.get() == *gpu.counter().submitted(), "{}", RESTS.get());
+}
+
+#[test]
+fn a_pass_is_no_larger_than_its_speed_needs() {
+    let per_pass =
+        |width, context, batch| open::samples_per_pass(&GptShape { width, context, ..GPT }.into(), batch);
+    assert_eq!([1, 8, 10, 512].map(|batch| per_pass(768, 1024, batch)), [1, 8, 5, 8]);
+    assert_eq!([per_pass(128, 64, 512), per_pass(4096, 512, 64), per_pass(4096, 8192, 64)], [512, 4, 1]);
+}
+
+#[test]
+#[ignore = "needs a driver with cooperative matrices; `./test long gpu-self-test` runs it"]
+fn cooperative_matrices_end_at_the_loss_of_f32() {
+    assert!(has_matrix_units());
+    let (shape, options) =
+        (GptShape { layers: 2, heads: 2, width: 64, context: 32, vocabulary: 256 }, with_muon(1, 4));
+    let gpu = cooperative().with(|gpu| gpu.fixed_tiling = Some(Tiling::whole(Tile::Cooperative)));
+    let there = GpuEngine::in_parts(&gpu, shape, options, 4, Keep::Everything).unwrap();
+    let [exact, mixed] = [CpuEngine::new(shape, options).unwrap().into(), there.into()]
+        .map(|engine| loss_after_300_steps(engine, shape, 4));
+    println!("the loss after 300 steps is {exact:.4} in f32, and {mixed:.4} with cooperative matrices");
+    assert!((exact - mixed).abs() < 0.01);
 }

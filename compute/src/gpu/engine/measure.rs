@@ -16,14 +16,12 @@ impl GpuEngine {
         into.fill(0.0);
         let mut nats = 0.0;
         for part in self.split(batch, samples) {
-            let begun = Instant::now();
             self.send(part);
             self.outcomes.begin(&self.gpu, &Numbers::of_gradient(share));
             self.gpu.run(self.passes.forward.iter().chain(&self.passes.backward));
             self.copy_out(&self.gradients, all.clone(), &mut part_of)?;
             reduce::add(into, &part_of);
             nats += self.read_nats()?;
-            self.rest(begun);
         }
         let finite = into.iter().all(|value| value.is_finite());
         if finite { Ok((nats / predictions as f64) as f32) } else { Err(EngineError::NonFinite("gradient")) }
@@ -54,11 +52,9 @@ impl GpuEngine {
         self.monitor()?;
         let mut total = Score::default();
         for part in self.split(batch, samples) {
-            let begun = Instant::now();
             self.send(part);
             self.gpu.run(self.passes.forward.iter().chain(&self.passes.score));
             total = total + self.read_score()?;
-            self.rest(begun);
         }
         Ok(Score { predictions: batch.learned(self.shape()) as u64, ..total })
     }

@@ -268,8 +268,8 @@ fn kernels_are_valid_and_few() {
         engine.begin_step(samples(&shape, 1, 2).batch(), 1e-3).unwrap();
         gpu.check().unwrap();
         assert_eq!(engine.allocated(), made, "memory of the device after the engine is made");
-        // Muon's part grows with the shapes of matrices, not with the layers: GPTs have three, this Llama four.
-        let most = 19 * 12 + 13 + if optimizer.muon().is_some() { 4 * 18 } else { 0 };
+        // Muon's part grows with the shapes of matrices, not with the layers: GPTs have three, this Llama four. An oblong one takes 21 dispatches.
+        let most = 19 * 12 + 13 + if optimizer.muon().is_some() { 4 * 21 } else { 0 };
         assert!(engine.dispatches() <= most, "{}", engine.dispatches());
     }
     for shape in shapes {

@@ -94,15 +94,15 @@ impl PassBuilder<'_> {
         let unrotated = self.unrotated(places, block);
         let heads = unrotated.map(|unrotated| self.heads().backward(self.gpu, unrotated, wide, of_gains));
         let mut all = self.apply_backward(&places.contract, running, activation_backward);
-        all.extend(self.weights_backward(&places.contract, &block.active, running));
-        all.extend(self.weights_backward(&places.expand, &between.normed, wide));
+        all.extend(self.weights_backward(values, &places.contract, &block.active, running));
+        all.extend(self.weights_backward(values, &places.expand, &between.normed, wide));
         all.extend(self.apply_backward(&places.expand, wide, to_narrow));
         all.push(self.norm_backward(values, 2 * layer + 1));
-        all.extend(self.weights_backward(&places.projection, &block.attended, running));
+        all.extend(self.weights_backward(values, &places.projection, &block.attended, running));
         all.extend(self.apply_backward(&places.projection, running, to_narrow));
         all.extend(attention);
         all.extend(heads.into_iter().flatten());
-        all.extend(self.weights_backward(&places.qkv, &before.normed, wide));
+        all.extend(self.weights_backward(values, &places.qkv, &before.normed, wide));
         all.extend(self.apply_backward(&places.qkv, wide, to_narrow));
         all.push(self.norm_backward(values, 2 * layer));
         all
@@ -171,15 +171,20 @@ impl PassBuilder<'_> {
     }
 
     /// The gradients of weights and bias, or of their adapters, from `inputs` and the gradient of the outputs.
-    fn weights_backward(&self, dense: &Dense, inputs: &Array, from: View<'_>) -> Vec<Dispatch> {
-        let Some(base) = self.base else {
-            let (into, bias) = (dense.weights.of(self.gradients), self.bias_gradient(dense));
-            return vec![self.matrix_backward(dense, inputs, from, into, bias)];
-        };
-        let into = base.gradient.part(0, dense.weights.len);
-        let mut dispatches = vec![self.matrix_backward(dense, inputs, from, into, None)];
-        dispatches.extend(base.gradients(self.gpu, dense, self.trained, self.gradients));
-        dispatches
+    fn weights_backward(
+        &self,
+        values: &Values,
+        dense: &Dense,
+        inputs: &Array,
+        from: View<'_>,
+    ) -> Vec<Dispatch> {
+        let Some(base) = self.base else { return vec![self.matrix_backward(dense, inputs, from)] };
+        base.gradients(
+            self.gpu,
+            dense,
+            [self.trained, self.gradients],
+            [inputs.all(), from, values.low.all()],
+        )
     }
 
     fn bias_gradient(&self, dense: &Dense) -> Option<View<'_>> {
@@ -189,14 +194,8 @@ impl PassBuilder<'_> {
         }
     }
 
-    fn matrix_backward(
-        &self,
-        dense: &Dense,
-        inputs: &Array,
-        from: View<'_>,
-        into: View<'_>,
-        bias: Option<View<'_>>,
-    ) -> Dispatch {
+    fn matrix_backward(&self, dense: &Dense, inputs: &Array, from: View<'_>) -> Dispatch {
+        let (into, bias) = (dense.weights.of(self.gradients), self.bias_gradient(dense));
         let (i, o, inputs) = (dense.inputs, dense.outputs, inputs.all());
         let plain = Epilogue::Replace { into, scale: 1.0 };
         match dense.form {

@@ -55,6 +55,8 @@ pub(super) struct Values {
     pub narrow: Array,
     /// (R, C): the gradient of the residual stream.
     pub running: Array,
+    /// (R, r): the values between a LoRA adapter's two matrices, or their gradient.
+    pub low: Array,
     /// (rows of the head at once, V)
     pub logits: Array,
     /// (R)
@@ -79,6 +81,7 @@ impl PassBuilder<'_> {
             wide: backward("wide", r * widest.unwrap_or(0)),
             narrow: backward("narrow", r * c.max(self.places.heads * self.places.depth)),
             running: backward("running", r * c),
+            low: backward("low", r * self.base.map_or(0, |base| base.rank)),
             logits: array("logits", self.head_rows() * self.places.columns()),
             nats: array("nats", r),
             means: backward("means", attention.kept()),

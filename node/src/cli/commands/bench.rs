@@ -1,11 +1,14 @@
 //! `driftless bench`: benchmarks of the training engine, the data plane and slot latency.
 
+mod gpu;
+mod pytorch;
+
 use std::path::PathBuf;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand, ValueEnum};
-use driftless_compute::gpu_bench::GpuBenchReport;
 use driftless_compute::huggingface::MappedModel;
-use driftless_compute::{AdamW, AdapterChoice, EngineOptions, GpuOptions, Muon, Optimizer, Shape};
+use driftless_compute::{AdamW, EngineOptions, Muon, Optimizer};
 use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::basics::time::Span;
 use serde_json::json;
@@ -36,13 +39,23 @@ pub(crate) struct Options {
     #[command(subcommand)]
     pub what: Option<BenchCommand>,
     /// The device to train on: cpu, gpu, or gpu:NAME with a name or number from `driftless devices`.
-    #[arg(long, value_name = "DEVICE", default_value_t = Device::Cpu)]
+    #[arg(long, value_name = "DEVICE", default_value_t = Device::Cpu, default_value_if("report", ArgPredicate::IsPresent, "gpu"))]
     pub device: Device,
     /// Store activations in float16 on the GPU.
     #[arg(long)]
     pub gpu_f16: bool,
+    /// Whether the GPU may use its matrix units [default: true].
+    #[arg(long, value_name = "true|false")]
+    pub cooperative_matrices: Option<bool>,
+    /// Write a report on the GPU, with PyTorch's speed if that is installed. The default model is then gpt:small.
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
     /// The model to train.
-    #[arg(long, default_value = "gpt:tiny")]
+    #[arg(
+        long,
+        default_value = "gpt:tiny",
+        default_value_if("report", ArgPredicate::IsPresent, "gpt:small")
+    )]
     pub model: String,
     /// Number of CPU threads.
     #[arg(long, default_value = "1", value_parser = threads)]
@@ -164,9 +177,13 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         return Err(CommandError::Usage("--model must be a language model, such as gpt:tiny".into()));
     }
     let batch = options.batch.unwrap_or(training.batch as usize);
+    let engine = EngineOptions { threads: options.threads, batch, optimizer };
     match &options.device {
+        Device::Cpu if options.report.is_some() => {
+            return Err(CommandError::Usage("--report describes a GPU: remove --device cpu".into()));
+        }
         Device::Cpu => {}
-        Device::Gpu(adapter) => return gpu(options, shape, batch, optimizer, adapter, output),
+        Device::Gpu(adapter) => return gpu::run(options, shape, base, engine, adapter, output).await,
         Device::Auto => {
             let text = "bench needs a specific device: use --device cpu, gpu or gpu:NAME";
             return Err(CommandError::Usage(text.into()));
@@ -176,12 +193,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         "training {} on {} threads with batch size {batch} for about {} s",
         options.model, options.threads, options.seconds
     ));
-    let report = driftless_compute::bench::run_with(
-        shape,
-        base,
-        EngineOptions { threads: options.threads, batch, optimizer },
-        options.seconds,
-    )?;
+    let report = driftless_compute::bench::run_with(shape, base, engine, options.seconds)?;
     let object = json!({
         "tokens_per_second": report.tokens_per_second,
         "tokens_per_cpu_second": report.tokens_per_cpu_second,
@@ -191,6 +203,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         "threads": report.threads,
         "model": options.model,
         "optimizer": options.optimizer,
+        "batch": batch,
         "device": "cpu",
         "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
     });
@@ -205,68 +218,6 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         )
     });
     Ok(())
-}
-
-/// Benchmarks training steps on a GPU, and each kernel separately.
-fn gpu(
-    options: &Options,
-    shape: Shape,
-    batch: usize,
-    optimizer: Optimizer,
-    adapter: &AdapterChoice,
-    output: Output,
-) -> Result<(), CommandError> {
-    output
-        .note(&format!("training {} with batch size {batch} for about {} s", options.model, options.seconds));
-    let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
-    let report = driftless_compute::gpu_bench::run_with(shape, batch, optimizer, &on, options.seconds)?;
-    let kernels = report.kernels.iter().map(|(name, kernel)| {
-        json!({ "name": name, "count": kernel.count, "seconds": kernel.seconds, "gflops": kernel.gflops })
-    });
-    let object = json!({
-        "tokens_per_second": report.tokens_per_second,
-        "ceiling_share": report.ceiling_share,
-        "ceiling_gflops": report.ceiling_gflops,
-        "copy_bandwidth": report.copy_bandwidth,
-        "dispatches": report.dispatches,
-        "dispatch_seconds": report.dispatch_seconds,
-        "submit_seconds": report.submit_seconds,
-        "allocated_bytes": report.allocated.1,
-        "model": options.model,
-        "optimizer": options.optimizer,
-        "device": report.adapter.name,
-        "software": report.adapter.software,
-        "kernels": kernels.collect::<Vec<_>>(),
-        "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
-    });
-    output.result(&object, || gpu_text(&report));
-    Ok(())
-}
-
-fn gpu_text(report: &GpuBenchReport) -> String {
-    let mut text = format!(
-        "{}\n{:.0} tokens per second, {:.2} of peak matrix multiplication throughput ({:.1} GFLOP/s); \
-         memory bandwidth {:.1} GB/s\n{} dispatches per step, {:.1} us of overhead each, submitted in {:.2} \
-         ms; {} of GPU memory\n{:<28} {:>6} {:>10} {:>10}",
-        report.adapter,
-        report.tokens_per_second,
-        report.ceiling_share,
-        report.ceiling_gflops,
-        report.copy_bandwidth / 1e9,
-        report.dispatches,
-        report.dispatch_seconds * 1e6,
-        report.submit_seconds * 1e3,
-        bytes(report.allocated.1),
-        "kernel",
-        "count",
-        "ms/step",
-        "GFLOP/s",
-    );
-    for (name, kernel) in &report.kernels {
-        let speed = if kernel.gflops > 0.0 { format!("{:.1}", kernel.gflops) } else { String::new() };
-        text += &format!("\n{name:<28} {:>6} {:>10.3} {speed:>10}", kernel.count, kernel.seconds * 1e3);
-    }
-    text
 }
 
 async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), CommandError> {

@@ -71,7 +71,7 @@ fn text(object: &Value) -> String {
             used if flag == "cpu" => used.as_f64().map(|share| format!("{:.0}%", 100.0 * share)),
             used => used.as_u64().map(bytes),
         };
-        format!("--{flag:16}{value}{}", used.map(|used| format!(" ({used} used)")).unwrap_or_default())
+        format!("--{flag:22}{value}{}", used.map(|used| format!(" ({used} used)")).unwrap_or_default())
     };
     object["limits"].as_object().into_iter().flatten().map(line).collect::<Vec<_>>().join("\n")
 }

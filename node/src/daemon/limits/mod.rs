@@ -50,6 +50,9 @@ pub(crate) struct Limits {
     /// Keep the machine from going to sleep when idle, while it trains on mains power [default: true].
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub keep_awake: Option<bool>,
+    /// Let a GPU use its matrix units, from the next start on [default: true].
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub cooperative_matrices: Option<bool>,
     /// The share of all CPU cores to use on average, such as 50%.
     #[arg(long, value_name = "SHARE")]
     pub cpu: Option<Share>,
@@ -122,6 +125,7 @@ impl Limits {
             not_on_battery: self.not_on_battery.or(other.not_on_battery),
             only_when_idle: self.only_when_idle.or(other.only_when_idle),
             keep_awake: self.keep_awake.or(other.keep_awake),
+            cooperative_matrices: self.cooperative_matrices.or(other.cooperative_matrices),
             cpu: self.cpu.or(other.cpu),
             memory: self.memory.or(other.memory),
             disk: self.disk.or(other.disk),

@@ -3,27 +3,34 @@
 //! The kernels multiply pairs of values: 32 bits hold two bfloat16 values from the inner dimension. Of a block of D values,
 //! value k is paired with value k + ceil(D / 2), so that pairing needs no shuffles. Pairs are stored as the bits of an f32.
 
+#[cfg(all(target_arch = "x86_64", target_os = "linux"))]
+mod amx;
 mod kernel;
 #[cfg(test)]
 mod tests;
 
 use super::tiles::{columns, widen};
 use super::{Matrix, Target, Write};
-use crate::cpu::Buffer;
 use crate::cpu::transpose::transpose;
+use crate::cpu::{Buffer, tasks};
 use crate::ending;
 pub(crate) use kernel::Bf16;
-use kernel::{COLUMNS, PAIRS, ROWS};
+use kernel::{COLUMNS, LANES, PAIRS, ROWS};
 use std::cell::{Cell, RefCell};
 
-/// The rows and columns of one task. Both operands are rounded again for every task, so it is large in both directions.
-pub(super) const TILE: (usize, usize) = (512, 3 * COLUMNS);
+/// The rows, columns and depth whose operands are packed at once. That takes 4 MiB, and each packed value is used this often.
+const SLAB: usize = 1024;
+/// The values of the inner dimension in a block.
+const DEPTH: usize = 2 * PAIRS;
 /// A product with a dimension below this, such as one with a LoRA matrix, gains less than its rounding costs.
 const THIN: usize = 64;
 
 thread_local! {
     static ACTIVE: Cell<Option<Bf16>> = const { Cell::new(None) };
-    static SCRATCH: RefCell<[Buffer; 4]> = RefCell::new(std::array::from_fn(|_| Buffer::zeros(0)));
+    /// The packed operands of the product that this thread has started. Tasks never borrow them from here.
+    static PACKED: RefCell<[Buffer; 2]> = RefCell::new([0, 0].map(Buffer::zeros));
+    /// A task's own buffers.
+    static SCRATCH: RefCell<[Buffer; 2]> = RefCell::new([0, 0].map(Buffer::zeros));
 }
 
 /// Runs `pass`. The tiled products that it starts on this thread use `kernel`, or f32 without one.
@@ -34,40 +41,99 @@ pub(crate) fn with<T>(kernel: Option<Bf16>, pass: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The kernel for the product a b on this thread, unless it is computed in f32.
-pub(super) fn kernel_for(a: Matrix<'_>, b: Matrix<'_>) -> Option<Bf16> {
-    ACTIVE.get().filter(|_| a.rows.min(a.columns).min(b.columns) >= THIN)
+/// The kernel for a product with these three sizes on this thread, unless it is computed in f32.
+pub(crate) fn kernel_for(sizes: [usize; 3]) -> Option<Bf16> {
+    ACTIVE.get().filter(|_| sizes.iter().all(|size| *size >= THIN))
 }
 
 /// `into` = or += scale x a b.
 pub(super) fn multiply(
     kernel: Bf16,
-    into: &mut Target<'_>,
+    mut into: Target<'_>,
     write: Write,
     scale: f32,
     a: Matrix<'_>,
     b: Matrix<'_>,
 ) {
-    SCRATCH.with_borrow_mut(|[left, right, widened, spare]| {
-        let left = left.at_least(a.rows.next_multiple_of(ROWS) * PAIRS);
-        let right = right.at_least(PAIRS * COLUMNS);
-        for first in (0..b.rows).step_by(2 * PAIRS).take_while(|_| !ending::is_near()) {
-            let depth = (2 * PAIRS).min(b.rows - first);
-            let write = if first == 0 { write } else { Write::Add };
-            pair_columns(columns(a, first, depth), left, PAIRS, spare);
-            for column in (0..b.columns).step_by(COLUMNS) {
-                let panel = columns(b.band(first, depth), column, COLUMNS.min(b.columns - column));
-                pair_rows(widen(panel, widened), right, COLUMNS, spare);
-                let right = &right.as_chunks().0[..depth.div_ceil(2)];
-                // A kernel always computes a whole block. Its rows and columns beyond the product are discarded.
-                for (block, left) in left.as_chunks().0.as_chunks().0.iter().enumerate() {
-                    let sums = kernel.multiply(left, right);
-                    for (row, sums) in (block * ROWS..a.rows).zip(&sums) {
-                        store(&mut into.row(row)[column..][..panel.columns], write, scale, sums);
-                    }
+    PACKED.with_borrow_mut(|[left, right]| {
+        for first in (0..b.rows).step_by(SLAB) {
+            let (depth, write) = (SLAB.min(b.rows - first), if first == 0 { write } else { Write::Add });
+            let (a, b, mut packed) = (columns(a, first, depth), b.band(first, depth), [None; 2]);
+            for (row, column, slab) in into.tiles(SLAB, SLAB).take_while(|_| !ending::is_near()) {
+                if packed[0].replace(row) != Some(row) {
+                    pack_left(a.band(row, slab.rows), left);
                 }
+                if packed[1].replace(column) != Some(column) {
+                    pack_right(columns(b, column, slab.columns), right);
+                }
+                multiply_packed(kernel, slab, write, scale, [left, right], depth);
             }
         }
+    });
+}
+
+/// The values of each block of this depth.
+fn blocks(depth: usize) -> impl Iterator<Item = usize> {
+    (0..depth).step_by(DEPTH).map(move |first| DEPTH.min(depth - first))
+}
+
+/// The rows of a packed left operand. Kernels compute whole groups of rows, and those beyond the product are discarded.
+fn padded(rows: usize) -> usize {
+    rows + ROWS
+}
+
+/// `into` (blocks, padded rows, [`PAIRS`]) = the pairs of `a`, followed by zeros.
+fn pack_left(a: Matrix<'_>, into: &mut Buffer) {
+    let size = padded(a.rows) * PAIRS;
+    let all =
+        into.at_least(a.columns.div_ceil(DEPTH) * size).chunks_mut(size).zip(blocks(a.columns)).enumerate();
+    let pieces = all.flat_map(|(block, (into, depth))| {
+        let bands = into[..a.rows * PAIRS].chunks_mut(ROWS * PAIRS).enumerate();
+        bands.map(move |(band, into)| {
+            (columns(a.band(band * ROWS, into.len() / PAIRS), block * DEPTH, depth), into)
+        })
+    });
+    tasks::run(pieces, |(piece, into)| {
+        SCRATCH.with_borrow_mut(|[_, spare]| pair_columns(piece, into, PAIRS, spare));
+        into.chunks_mut(PAIRS).for_each(|row| row[piece.columns.div_ceil(2)..].fill(0.0));
+    });
+}
+
+/// `into` (panels, blocks, [`PAIRS`], [`COLUMNS`]) = the pairs of `b`, followed by zeros.
+fn pack_right(b: Matrix<'_>, into: &mut Buffer) {
+    let into = into.at_least(b.columns.div_ceil(COLUMNS) * b.rows.div_ceil(DEPTH) * PAIRS * COLUMNS);
+    let pieces = (0..b.columns).step_by(COLUMNS).flat_map(|first| {
+        let panel = columns(b, first, COLUMNS.min(b.columns - first));
+        blocks(b.rows).enumerate().map(move |(block, depth)| panel.band(block * DEPTH, depth))
+    });
+    tasks::run(pieces.zip(into.chunks_mut(PAIRS * COLUMNS)), |(piece, into)| {
+        SCRATCH.with_borrow_mut(|[widened, spare]| pair_rows(widen(piece, widened), into, COLUMNS, spare));
+        into[piece.rows.div_ceil(2) * COLUMNS..].fill(0.0);
+    });
+}
+
+fn multiply_packed(
+    kernel: Bf16,
+    mut into: Target<'_>,
+    write: Write,
+    scale: f32,
+    [left, right]: [&[f32]; 2],
+    depth: usize,
+) {
+    let (left, right, rows) = (left.as_chunks().0, right.as_chunks().0, padded(into.rows));
+    tasks::run(into.tiles(ROWS, COLUMNS), |(row, column, mut tile)| {
+        SCRATCH.with_borrow_mut(|[sums, _]| {
+            let sums = sums.at_least(tile.rows.next_multiple_of(kernel.rows) * COLUMNS).as_chunks_mut().0;
+            let panel = &right[column / COLUMNS * depth.div_ceil(DEPTH) * PAIRS..];
+            sums.as_flattened_mut().fill(0.0);
+            for (block, depth) in blocks(depth).enumerate() {
+                let right = &panel[block * PAIRS..][..depth.div_ceil(2).next_multiple_of(LANES)];
+                kernel.add_product(&left[block * rows + row..], right, sums);
+            }
+            for (row, sums) in (0..tile.rows).zip(sums) {
+                store(tile.row(row), write, scale, sums);
+            }
+        });
     });
 }
 

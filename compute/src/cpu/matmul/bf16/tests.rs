@@ -1,10 +1,15 @@
-//! Tests the emulated kernel, and the CPU's own where it has one.
+//! Tests the emulated kernels, and the CPU's own where it has one.
 
 use super::super::tiles;
 use super::*;
 
 fn kernels() -> impl Iterator<Item = Bf16> {
-    [Bf16::EMULATED].into_iter().chain(Bf16::native())
+    let emulated = [
+        Bf16::EMULATED,
+        #[cfg(all(target_arch = "x86_64", target_os = "linux"))]
+        amx::IN_SOFTWARE,
+    ];
+    emulated.into_iter().chain(Bf16::amx()).chain(Bf16::avx512())
 }
 
 /// A view of `values` with padded rows or, if it `is_transposed`, padded columns.
@@ -25,8 +30,8 @@ fn products_of_small_integers_are_exact_in_every_layout() {
     let at = |matrix: Matrix<'_>, row: usize, column: usize| {
         matrix.floats()[row * matrix.row_stride + column * matrix.column_stride]
     };
-    // Sizes just beyond a tile, a block and a pair.
-    for (rows, depth, columns) in [(517, 65, 67), (65, 257, 197), (64, 300, 64)] {
+    // Sizes just beyond a slab, a block and a pair.
+    for (rows, depth, columns) in [(1029, 65, 67), (65, 257, 197), (64, 1300, 64), (97, 64, 1030)] {
         for (kernel, layout) in kernels().flat_map(|kernel| (0..8).map(move |layout| (kernel, layout))) {
             let a = view(&values, rows, depth, layout & 1 > 0);
             let b = view(&values[7..], depth, columns, layout & 2 > 0);
@@ -73,6 +78,33 @@ fn values_that_are_not_finite_stay_so() {
 #[test]
 fn a_precision_is_chosen_by_name() {
     assert!(Bf16::named("f32").unwrap().is_none() && Bf16::named("bf16").unwrap().is_some());
-    assert!(Bf16::named("").unwrap().is_none() || Bf16::native().is_some());
+    assert!(Bf16::named("").unwrap().is_none() || Bf16::amx().or(Bf16::avx512()).is_some());
     assert!(Bf16::named("fp16").unwrap_err().to_string().contains("f32 or bf16"));
+}
+
+#[test]
+fn a_product_is_not_affected_by_what_an_earlier_one_packed() {
+    for kernel in kernels() {
+        let mut into = vec![0.0; 64 * 64];
+        for (value, depth) in [(f32::NAN, 256), (1.0, 67)] {
+            let values = vec![value; 64 * depth];
+            let a = Matrix::new(&values, 64, depth, depth);
+            product(kernel, &mut into, 64, Write::Replace, a, a.transposed());
+        }
+        assert!(into.iter().all(|sum| *sum == 2.0 * 67.0));
+    }
+}
+
+#[test]
+fn the_self_test_refuses_a_kernel_that_is_wrong() {
+    assert!(kernels().all(Bf16::agrees_with_emulation));
+    let faults: [fn(&kernel::Left, &kernel::Right, &mut kernel::Sums); 3] = [
+        |left, right, sums| Bf16::EMULATED.add_product(left, &right[..PAIRS - LANES], sums),
+        |left, right, sums| Bf16::EMULATED.add_product(left, right, &mut sums[..ROWS - 1]),
+        |left, right, sums| {
+            sums.fill([0.0; COLUMNS]);
+            Bf16::EMULATED.add_product(left, right, sums);
+        },
+    ];
+    assert!(faults.into_iter().all(|function| !Bf16 { function, rows: 1 }.agrees_with_emulation()));
 }

@@ -4,11 +4,11 @@ use half::f16;
 
 use super::*;
 use crate::cpu::matmul::{Matrix, Write, multiply};
+use crate::cpu::reduce::add_column_sums;
 use crate::gpu::Encoding;
 use crate::gpu::epilogue::Epilogue;
 use crate::gpu::matmul::Product;
 use crate::gpu::packed::Packed;
-use crate::gpu::tiles::SIDES;
 use crate::huggingface::{Packing, Quantization};
 
 fn array(gpu: &Gpu, values: &[f32]) -> Array {
@@ -23,21 +23,43 @@ fn values(gpu: &Gpu, array: &Array) -> Tested<Vec<f32>> {
     Ok(values)
 }
 
-/// A matrix product with every tile size, and cut into parts as a large one is.
+/// Matrix products with every tile, with a split depth, cut into parts as a large one is, and with a symmetric result.
 pub(super) fn products(gpu: &Gpu) -> Tested {
-    let product @ Product { rows, columns, depth, .. } = Product::new(133, 132, 76);
-    let (a, b) = (random(rows * depth), random(depth * columns));
-    let mut expected = vec![0.0; rows * columns];
-    let operands = (Matrix::new(&a, rows, depth, depth), Matrix::new(&b, depth, columns, columns));
-    multiply(&mut expected, columns, Write::Replace, 1.0, operands.0, operands.1);
-    let ([a, b], mut in_parts) = ([a, b].map(|values| array(gpu, &values)), gpu.again());
-    in_parts.most_flops = 1e6;
-    SIDES.map(|side| (gpu, side)).into_iter().chain([(&in_parts, SIDES[2])]).try_for_each(|(gpu, side)| {
-        let into = gpu.array("a product", expected.len());
-        let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
-        gpu.run([&product.dispatch_with(gpu, side, a.all(), b.all(), epilogue)]);
-        compare("a matrix product", &values(gpu, &into)?, &expected)
-    })
+    let (plain, small) = (Product::new(133, 132, 76), Tiling::whole(Tile::Floats(32)));
+    plain.candidates(gpu).try_for_each(|tiling| product(gpu, plain, tiling))?;
+    let deep = Product::new(64, 64, 520).a_transposed();
+    // Splitting changes only a tile's constants, so one tile stands for all.
+    product(gpu, deep, deep.candidates(gpu).last().unwrap_or(small))?;
+    product(&gpu.with(|gpu| gpu.most_flops = 1e6), plain, small)?;
+    product(gpu, Product { is_symmetric: true, ..Product::new(68, 68, 12).b_transposed() }, small)
+}
+
+/// The operands are too small for f16, and grow so much that they have to be scaled again. Those of equal size are equal.
+fn product(gpu: &Gpu, product: Product, tiling: Tiling) -> Tested {
+    let Product { rows, columns, depth, .. } = product;
+    let [a, b] = [rows * depth, depth * columns].map(|len| {
+        (0..)
+            .zip(random(len))
+            .map(|(at, value)| value * if at < len * 3 / 7 { 1e-13 } else { 1e-8 })
+            .collect::<Vec<_>>()
+    });
+    let (into, sums) = (gpu.array("a product", rows * columns), gpu.array("column sums", columns));
+    let (mut expected, mut expected_sums) = (vec![0.0; rows * columns], vec![0.0; columns]);
+    let (left, epilogue) = if product.a_transposed {
+        add_column_sums(&b, &mut expected_sums);
+        (
+            Matrix::new(&a, depth, rows, rows).transposed(),
+            Epilogue::WithSums { into: into.all(), sums: sums.all() },
+        )
+    } else {
+        (Matrix::new(&a, rows, depth, depth), Epilogue::Replace { into: into.all(), scale: 1.0 })
+    };
+    let right =
+        if product.is_symmetric { left.transposed() } else { Matrix::new(&b, depth, columns, columns) };
+    multiply(&mut expected, columns, Write::Replace, 1.0, left, right);
+    gpu.run([&product.dispatch_with(gpu, tiling, array(gpu, &a).all(), array(gpu, &b).all(), epilogue)]);
+    compare("a matrix product", &values(gpu, &into)?, &expected)?;
+    compare("a bias gradient", &values(gpu, &sums)?, &expected_sums)
 }
 
 /// Widens frozen weights of every short format.

@@ -5,9 +5,10 @@ mod kernels;
 mod small_model;
 mod training;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::*;
+use crate::gpu::tiles::{Tile, Tiling};
 use crate::rng;
 use training::Trial;
 
@@ -16,7 +17,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// A small model that stays on a GPU which has passed, for later comparisons.
 pub(super) struct Monitor {
-    trial: Trial,
+    /// In f32, and with cooperative matrices if they may be used.
+    trials: Vec<Trial>,
     due: Instant,
 }
 
@@ -28,16 +30,20 @@ pub(super) fn run(gpu: &Gpu, shape: &TrainedShape, optimizer: Optimizer) -> Resu
         if shape.shape().base_count() > 0 {
             kernels::unpacking(&gpu)?;
         }
-        let mut trial = Trial::new(&gpu, shape, optimizer)?;
-        trial.passes()?;
-        match optimizer {
-            Optimizer::None => trial.perturbations()?,
-            _ => trial.step().and_then(|()| kernels::exchange(&gpu))?,
+        let mut trials = vec![Trial::new(&gpu, shape, optimizer)?];
+        if gpu.cooperative.is_some() {
+            let on_units = gpu.with(|gpu| gpu.fixed_tiling = Some(Tiling::whole(Tile::Cooperative)));
+            trials.push(Trial::new(&on_units, shape, optimizer)?);
         }
-        Tested::Ok(trial)
+        trials.iter_mut().try_for_each(Trial::passes)?;
+        match optimizer {
+            Optimizer::None => trials[0].perturbations()?,
+            _ => trials.iter_mut().try_for_each(Trial::step).and_then(|()| kernels::exchange(&gpu))?,
+        }
+        Tested::Ok(trials)
     };
     match tested() {
-        Ok(trial) => Ok(Monitor { trial, due: Instant::now() + INTERVAL }),
+        Ok(trials) => Ok(Monitor { trials, due: Instant::now() + INTERVAL }),
         Err(reason) => {
             let reason = format!("it failed its self-test ({reason}), so its driver may need an update");
             Err(GpuError::Refused { adapter: gpu.adapter.name.clone(), reason }.into())
@@ -53,8 +59,9 @@ impl GpuEngine {
         };
         monitor.due = Instant::now() + INTERVAL;
         monitor
-            .trial
-            .passes()
+            .trials
+            .iter_mut()
+            .try_for_each(Trial::passes)
             .map_err(|reason| self.gpu.lost(&format!("it failed a repeated self-test ({reason})")))
     }
 }

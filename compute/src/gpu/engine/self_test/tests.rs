@@ -7,7 +7,7 @@ use naga::valid::{Capabilities, ValidationFlags, Validator};
 use super::*;
 use crate::gpu::Kernel;
 use crate::gpu::engine::tests::{GPT, LLAMA, MLP, muon};
-use crate::gpu::testing::gpu;
+use crate::gpu::testing::{cooperative, gpu, has_matrix_units};
 use crate::model::{Adapters, DecoderShape, Family, LanguageShape};
 use crate::optimizer::Sgd;
 
@@ -24,6 +24,11 @@ fn sessions() -> [(TrainedShape, Optimizer); 5] {
     ]
 }
 
+/// Emulated matrices are slow to compile, so only the smallest session has them.
+fn gpu_for(optimizer: Optimizer) -> Arc<Gpu> {
+    if has_matrix_units() || optimizer == Optimizer::None { cooperative() } else { gpu().clone() }
+}
+
 /// A kernel's text without its shapes.
 fn code_of(kernel: &Kernel) -> String {
     kernel.source.lines().filter(|line| !line.starts_with("const ")).collect::<Vec<_>>().join("\n")
@@ -34,7 +39,7 @@ fn kernels() -> Vec<(Kernel, TrainedShape, Optimizer)> {
     let found = Arc::new(Mutex::new(BTreeMap::new()));
     for (shape, optimizer) in sessions() {
         let (found, session) = (Arc::clone(&found), shape.clone());
-        let recording = gpu().compiling(move |kernel| {
+        let recording = gpu_for(optimizer).compiling(move |kernel| {
             found.lock().unwrap().entry(code_of(kernel)).or_insert((
                 kernel.clone(),
                 session.clone(),
@@ -98,16 +103,23 @@ fn every_kernel_is_tested_and_translates_to_msl_and_hlsl() {
         assert!(path.ends_with("lib.rs") || sources.iter().any(|source| source.contains(&text)), "{path:?}");
     }
     for source in sources {
-        let module = naga::front::wgsl::parse_str(&source).unwrap();
+        // Metal has only the smaller matrices, and Direct3D has none.
+        let module = naga::front::wgsl::parse_str(&source.replace("coop_mat16x16", "coop_mat8x8")).unwrap();
         let info = Validator::new(
             ValidationFlags::all(),
-            Capabilities::SUBGROUP | Capabilities::SHADER_FLOAT16_IN_FLOAT32,
+            Capabilities::SUBGROUP
+                | Capabilities::SHADER_FLOAT16_IN_FLOAT32
+                | Capabilities::SHADER_FLOAT16
+                | Capabilities::COOPERATIVE_MATRIX,
         )
         .validate(&module)
         .unwrap();
         let metal = msl::Options { lang_version: (2, 4), ..Default::default() };
         let (_, translated) = msl::write_string(&module, &info, &metal, &Default::default()).unwrap();
         assert!(matches!(translated.entry_point_names[..], [Ok(_)]), "{source}");
+        if source.contains(driftless_shaders::COOPERATIVE) {
+            continue;
+        }
         let direct3d = hlsl::Options { shader_model: hlsl::ShaderModel::V6_0, ..Default::default() };
         let pipeline = hlsl::PipelineOptions::default();
         let translated =
@@ -117,7 +129,7 @@ fn every_kernel_is_tested_and_translates_to_msl_and_hlsl() {
 }
 
 #[test]
-#[ignore = "compiles hundreds of kernels; `./test long gpu` runs it"]
+#[ignore = "compiles hundreds of kernels; `./test long gpu-self-test` runs it"]
 fn every_fault_in_every_kernel_is_refused() {
     let mut missed = Vec::new();
     let all = kernels();
@@ -128,7 +140,7 @@ fn every_fault_in_every_kernel_is_refused() {
                 continue;
             }
             let code = code_of(kernel);
-            let faulty = gpu().compiling(move |kernel| match code_of(kernel) == code {
+            let faulty = gpu_for(*optimizer).compiling(move |kernel| match code_of(kernel) == code {
                 true => corrupted(&kernel.source, fault),
                 false => kernel.source.clone(),
             });
@@ -164,6 +176,25 @@ fn small_gradients_with_the_wrong_sign_are_refused() {
 }
 
 #[test]
+fn a_gpu_whose_matrix_units_are_wrong_trains_without_them() {
+    let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
+    // A wrong operand, no scaling, and no second scaling.
+    for (right, wrong) in [
+        ("(lower, right", "(upper, right"),
+        ("LEAST_EXPONENT: u32 = 16u", "LEAST_EXPONENT: u32 = 132u"),
+        ("HEADROOM: u32 = 9u", "HEADROOM: u32 = 30u"),
+    ] {
+        let faulty = cooperative().compiling(move |kernel| kernel.source.replace(right, wrong));
+        let engine = GpuEngine::with_fallback(true, |with_units| {
+            let open = |_| Ok(if with_units { &faulty } else { gpu() }.with(|_| ()));
+            GpuEngine::fitting(open, &MLP.into(), options, None)
+        });
+        let said = engine.unwrap().cooperative_matrices();
+        assert!(said.starts_with("not used") && said.contains("a matrix product differs"), "{wrong}: {said}");
+    }
+}
+
+#[test]
 fn a_gpu_that_goes_wrong_during_training_is_lost() {
     let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
     let mut engine = GpuEngine::fitting(|_| Ok(gpu().with(|_| ())), &MLP.into(), options, None).unwrap();
@@ -171,7 +202,7 @@ fn a_gpu_that_goes_wrong_during_training_is_lost() {
     engine.monitor.as_mut().unwrap().due = Instant::now();
     engine.begin_step(batch, 1e-3).unwrap();
     let monitor = engine.monitor.as_mut().unwrap();
-    monitor.trial.there.passes.forward.remove(0);
+    monitor.trials[0].there.passes.forward.remove(0);
     monitor.due = Instant::now();
     let error = engine.begin_step(batch, 1e-3).unwrap_err();
     assert!(matches!(error, EngineError::Gpu(GpuError::Lost { .. })), "{error}");

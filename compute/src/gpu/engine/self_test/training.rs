@@ -10,7 +10,7 @@ use crate::model::LanguageShape;
 /// The largest error in a tensor's gradient, relative to its own largest value. Those of queries and keys may be far smaller
 /// than the largest of a model.
 const TOLERANCE: f32 = 0.02;
-/// What rounding may add to that, relative to the model's largest value, with activations in 32 and in 16 bits.
+/// What rounding may add to that, relative to the model's largest value, with operands in 32 and in 16 bits.
 const ROUNDING: [f32; 2] = [1e-4, 3e-3];
 /// The largest error in a step, relative to its tensor's largest. Optimizers magnify the errors of small gradients.
 const STEP_TOLERANCE: f32 = 0.3;
@@ -38,7 +38,7 @@ impl Trial {
         let (shape, options) = (*trained.shape(), EngineOptions { threads: 1, batch: BATCH, optimizer });
         let keep = if optimizer == Optimizer::None { Keep::Latest } else { Keep::Everything };
         let start = varied(&rng::initialise(shape, 1), trained.parameter_count());
-        let mut cpu = CpuEngine::new(trained.clone(), options)?;
+        let mut cpu = CpuEngine::new(trained.clone(), options)?.in_f32();
         // A batch takes two passes, as it does when memory is short.
         let mut there = GpuEngine::in_parts(gpu, trained, options, BATCH - 1, keep)?;
         if let Some(language) = shape.language().filter(|language| language.adapters.is_some()) {
@@ -70,7 +70,8 @@ impl Trial {
     }
 
     fn rounding(&self) -> f32 {
-        ROUNDING[usize::from(self.there.gpu.f16)]
+        let Gpu { f16, fixed_tiling, .. } = *self.there.gpu;
+        ROUNDING[usize::from(f16 || fixed_tiling.is_some_and(|tiling| tiling.tile == Tile::Cooperative))]
     }
 
     fn compare_tensors(&self, what: &str, found: &[f32], expected: &[f32]) -> Tested {

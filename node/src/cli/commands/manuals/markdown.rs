@@ -40,8 +40,11 @@ fn section(command: &Command, described: &mut Described) -> String {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let mut text = format!("\n## {name}\n\n{}\n\n", escaped(about.trim()));
     let usage = command.clone().render_usage().to_string();
-    for form in usage.trim_start_matches("Usage:").lines() {
-        text += &format!("- Usage: `{}`\n", form.trim());
+    for form in usage.trim_start_matches("Usage:").lines().map(str::trim) {
+        // The heading already says that much.
+        if form != format!("{name} [OPTIONS]") {
+            text += &format!("- Usage: `{form}`\n");
+        }
     }
     let (mut own, mut shared) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
     for argument in
@@ -91,7 +94,10 @@ fn description(argument: &Arg) -> String {
         argument.get_all_aliases().unwrap_or_default().into_iter().map(|alias| format!("`--{alias}`"));
     add("also", argument.get_short().map(|short| format!("`-{short}`")).into_iter().chain(aliases).collect());
     if argument.get_action().takes_values() {
-        let values = argument.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
+        let values = argument
+            .get_possible_values()
+            .into_iter()
+            .filter(|value| !value.is_hide_set() && !argument.to_string().contains("true|false"));
         add("values", values.map(|value| format!("`{}`", value.get_name())).collect());
         let defaults = argument.get_default_values().iter().filter(|_| !help_has_default);
         add("default", defaults.map(|value| value.display().to_string()).collect());

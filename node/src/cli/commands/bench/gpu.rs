@@ -1,0 +1,111 @@
+//! Benchmarks training steps on a GPU, and each kernel separately.
+
+use driftless_compute::gpu_bench::{self, GpuBenchReport};
+use driftless_compute::huggingface::MappedModel;
+use driftless_compute::{AdapterChoice, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape};
+use driftless_output::Inputs;
+use serde_json::{Value, json};
+
+use super::{Options, pytorch};
+use crate::error::CommandError;
+use crate::files;
+use crate::terminal::output::{Output, bytes};
+
+pub(super) async fn run(
+    options: &Options,
+    shape: Shape,
+    base: Option<MappedModel>,
+    engine: EngineOptions,
+    adapter: &AdapterChoice,
+    output: Output,
+) -> Result<(), CommandError> {
+    let mut report = json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "system": format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
+        "gpu": gpu_bench::describe(adapter).map_err(EngineError::from)?,
+        "self_test": "not passed",
+    });
+    // It is saved after every stage, since a driver may crash the program.
+    let inputs = Inputs::new([&options.model]);
+    let mut record = |name: &str, value: Value| {
+        report[name] = value;
+        options.report.iter().try_for_each(|path| files::write(path, format!("{report:#}\n"), &inputs))
+    };
+    record("f16", options.gpu_f16.into())?;
+
+    output.note(&format!(
+        "training {} with batch size {} for about {} s",
+        options.model, engine.batch, options.seconds
+    ));
+    driftless_compute::allow_cooperative_matrices(options.cooperative_matrices.unwrap_or(true));
+    let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
+    let mut measure = || {
+        let opened = GpuEngine::open(shape.into(), engine, &on, base.as_ref(), None)?;
+        let matrices = opened.cooperative_matrices();
+        record("self_test", "passed".into())?;
+        let measured = gpu_bench::measure(opened, options.seconds)?;
+        let object = object_of(&measured, options, engine.batch, &matrices);
+        output.result(&object, || format!("{}\ncooperative matrices: {matrices}", text_of(&measured)));
+        record("driftless", object)
+    };
+    let measured = measure();
+    let Some(path) = &options.report else { return measured };
+    if let Err(error) = &measured {
+        record("error", error.to_string().into())?;
+    }
+    let compared = pytorch::measure(&shape, engine, options.seconds).await;
+    output.note(&format!("PyTorch: {compared}"));
+    record("pytorch", compared)?;
+    output.note(&format!("wrote {}; nothing was sent, so please attach it to an issue", path.display()));
+    measured
+}
+
+fn object_of(report: &GpuBenchReport, options: &Options, batch: usize, matrices: &str) -> Value {
+    let kernels = report.kernels.iter().map(|(name, kernel)| {
+        json!({ "name": name, "count": kernel.count, "seconds": kernel.seconds, "gflops": kernel.gflops })
+    });
+    json!({
+        "tokens_per_second": report.tokens_per_second,
+        "ceiling_share": report.ceiling_share,
+        "ceiling_gflops": report.ceiling_gflops,
+        "copy_bandwidth": report.copy_bandwidth,
+        "dispatches": report.dispatches,
+        "dispatch_seconds": report.dispatch_seconds,
+        "submit_seconds": report.submit_seconds,
+        "allocated_bytes": report.allocated.1,
+        "model": options.model,
+        "optimizer": options.optimizer,
+        "batch": batch,
+        "cooperative_matrices": matrices,
+        "device": report.adapter.name,
+        "software": report.adapter.software,
+        "kernels": kernels.collect::<Vec<_>>(),
+        "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
+    })
+}
+
+fn text_of(report: &GpuBenchReport) -> String {
+    let mut text = format!(
+        "{}\n{:.0} tokens per second, {:.2} of peak matrix multiplication throughput ({:.1} GFLOP/s); \
+         memory bandwidth {:.1} GB/s\n{} dispatches per step, {:.1} us of overhead each, submitted in {:.2} \
+         ms; {} of GPU memory\n{:<28} {:>6} {:>10} {:>10}",
+        report.adapter,
+        report.tokens_per_second,
+        report.ceiling_share,
+        report.ceiling_gflops,
+        report.copy_bandwidth / 1e9,
+        report.dispatches,
+        report.dispatch_seconds * 1e6,
+        report.submit_seconds * 1e3,
+        bytes(report.allocated.1),
+        "kernel",
+        "count",
+        "ms/step",
+        "GFLOP/s",
+    );
+    for (name, kernel) in &report.kernels {
+        let speed = if kernel.gflops > 0.0 { format!("{:.1}", kernel.gflops) } else { String::new() };
+        text += &format!("\n{name:<28} {:>6} {:>10.3} {speed:>10}", kernel.count, kernel.seconds * 1e3);
+    }
+    text
+}
