@@ -14,8 +14,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+import engine_checks
 import long_checks as checks
-from long_checks import DICTIONARY, HEART_DISEASE, VALIDATION_LAYER, Failures, run
+from engine_checks import VALIDATION_LAYER
+from long_checks import DICTIONARY, HEART_DISEASE, Failures, run
 from needs import PYTHON, ROOT, TARGET
 
 # Each part's files are in a folder of its name, which is also its working directory.
@@ -73,12 +75,25 @@ PARTS = {
     "dashboard": Part(
         "The dashboard works in a browser (`tests/browser/`).", checks.dashboard, "npm node chromium promtool"
     ),
-    "gpu": Part(
-        "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel, and Vulkan's "
-        "validation layer finds no error in the GPU tests.",
-        checks.gpu,
-        VALIDATION_LAYER,
+    "gpu": Part("Vulkan's validation layer finds no error in the GPU tests.", engine_checks.gpu, VALIDATION_LAYER),
+    "gpu-self-test": Part(
+        "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. With cooperative "
+        "matrices, 300 steps end within 0.01 of the loss in f32.",
+        engine_checks.gpu_self_test,
+        "micromamba",
     ),
+    "gpu-compilers": Part(
+        "The main kernels spill no registers on RDNA3, the RTX 3060 and the M1, and the cooperative ones have matrix "
+        "instructions on the first two. It needs Debian 12.",
+        engine_checks.gpu_compilers,
+        "apt-get",
+    ),
+    "gpu-lora": Part("A LoRA step takes at most 0.8 of a full step's time.", engine_checks.gpu_lora),
+    "pytorch-speed": Part("One thread is no slower than PyTorch. It downloads SmolLM2.", engine_checks.against_pytorch),
+    "threads": Part(
+        "Two threads are 1.8 times as fast as one, and task times predict 10 times on 16 cores.", engine_checks.threads
+    ),
+    "bf16": Part("With bfloat16, 300 steps end within 0.01 of the loss in f32.", engine_checks.bf16),
     "release": Part(
         "The release builds, its programs need no glibc above 2.28, and the commands that install it and begin each"
         " guide work.",
@@ -198,6 +213,8 @@ REMEDIES = {
     "ip": "for example: apt-get install iproute2",
     "tc": "for example: apt-get install iproute2",
     "nft": "for example: apt-get install nftables",
+    "micromamba": "see https://mamba.readthedocs.io",
+    "apt-get": "the compilers are unpacked from Debian's packages",
     "uv": "pip install uv",
     "objdump": "for example: apt-get install binutils",
     "cargo-deny": "cargo install --locked cargo-deny",

@@ -22,7 +22,6 @@ from needs import PYTHON, ROOT
 
 HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
 DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
-VALIDATION_LAYER = "/usr/share/vulkan/explicit_layer.d/VkLayer_khronos_validation.json"
 
 # A loss may exceed its expected value by this many nats.
 LOSS_TOLERANCE = 0.03
@@ -194,13 +193,18 @@ def install(*more: str) -> None:
     subprocess.run([PYTHON / "pip", "install", "--quiet", "-r", requirements, *more], check=True)
 
 
-def lora_peers() -> Failures:
-    """Four peers with 80 steps each must reach the loss of one with 200."""
+def download_smollm2() -> None:
+    """Into the folder `model`."""
     install()
     subprocess.run(
         [PYTHON / "hf", "download", "HuggingFaceTB/SmolLM2-135M-Instruct", "--local-dir=model", "--exclude=*/*"],
         check=True,
     )
+
+
+def lora_peers() -> Failures:
+    """Four peers with 80 steps each must reach the loss of one with 200."""
+    download_smollm2()
     Path("text.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:260_000])
 
     def loss(peers: int, steps: int) -> float:
@@ -244,23 +248,6 @@ def congestion() -> Failures:
 def python_examples() -> Failures:
     install("apollo-torch==1.0.3", "torchao==0.18.0", "trl==1.20.0")
     yield from run("pytest -m long", folder=ROOT)
-
-
-def gpu() -> Failures:
-    """A test passes in spite of the validation layer's errors, so they are counted in its output."""
-    settings = Path("vk_layer_settings.txt").resolve()
-    lines = ("debug_action = VK_DBG_LAYER_ACTION_LOG_MSG", "report_flags = error,info")
-    settings.write_text("".join(f"khronos_validation.{line}\n" for line in lines))
-    layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_LAYER_SETTINGS_PATH": str(settings)}
-    # Older layers reject debug information that names WGSL as the source language.
-    layer["WGPU_DEBUG"] = "0"
-    tests = "cargo test --workspace --features driftless-sim/mutants --lib -- --include-ignored gpu::"
-    done = subprocess.run(tests.split(), cwd=ROOT, env=os.environ | layer, stdout=subprocess.PIPE, text=True)
-    print(done.stdout)
-    yield from within("exit code of the GPU tests", done.returncode, 0, 0)
-    yield from within("errors of Vulkan's validation layer", done.stdout.count("Validation Error"), 0, 0)
-    if "Validation Layer Active" not in done.stdout:
-        yield "the validation layer was not loaded"
 
 
 def api_documents() -> Failures:

@@ -1,0 +1,86 @@
+"""The checks of `./test long` for the CPU and GPU engines."""
+
+import os
+import re
+import statistics
+import subprocess
+from pathlib import Path
+
+from long_checks import Failures, download_smollm2, install, results, run, within
+from needs import ROOT
+
+VALIDATION_LAYER = "/usr/share/vulkan/explicit_layer.d/VkLayer_khronos_validation.json"
+
+
+def unit_tests(filters: str, environment: dict[str, str]) -> str:
+    """The output of unit tests, including ignored ones. They must pass."""
+    tests = (
+        f"cargo test --workspace --features driftless-sim/mutants --lib -- --include-ignored --show-output {filters}"
+    )
+    done = subprocess.run(tests.split(), cwd=ROOT, env=os.environ | environment, stdout=subprocess.PIPE, text=True)
+    print(done.stdout)
+    done.check_returncode()
+    return done.stdout
+
+
+def gpu() -> Failures:
+    """A test passes in spite of the validation layer's errors, so they are counted in its output."""
+    settings = Path("vk_layer_settings.txt").resolve()
+    lines = ("debug_action = VK_DBG_LAYER_ACTION_LOG_MSG", "report_flags = error,info")
+    settings.write_text("".join(f"khronos_validation.{line}\n" for line in lines))
+    layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_LAYER_SETTINGS_PATH": str(settings)}
+    # Older layers reject debug information that names WGSL as the source language.
+    layer["WGPU_DEBUG"] = "0"
+    output = unit_tests("gpu:: --skip=spirv --skip=end_at_the_loss --skip=every_fault", layer)
+    yield from within("errors of Vulkan's validation layer", output.count("Validation Error"), 0, 0)
+    if "Validation Layer Active" not in output:
+        yield "the validation layer was not loaded"
+
+
+def gpu_self_test() -> Failures:
+    """Debian's software renderer has no cooperative matrices, and conda-forge's does."""
+    yield from run("micromamba create --quiet --yes --prefix ./mesa --channel conda-forge mesa-lavapipe>=26.2")
+    driver = next(Path("mesa/share/vulkan/icd.d").resolve().glob("lvp_icd*"))
+    unit_tests("gpu::matmul cooperative_matrices_end_at every_fault", {"VK_DRIVER_FILES": str(driver)})
+
+
+def gpu_compilers() -> Failures:
+    unit_tests("gpu::spirv", {"SPIRV_FOLDER": os.getcwd()})
+    yield from run("python3", ROOT / "tests/gpu_compilers.py", *sorted(Path().glob("*.spv")))
+
+
+def speed_ratio(common: str, first: str, second: str, pairs: int) -> float:
+    """The median of how many times as fast `bench` is with the first flags as with the second, in turns."""
+
+    def speed(flags: str) -> float:
+        return float(results(f"driftless bench {common} {flags}")[0]["tokens_per_second"])
+
+    return statistics.median(speed(first) / speed(second) for _ in range(pairs))
+
+
+def against_pytorch() -> Failures:
+    download_smollm2()
+    yield from run("python3", ROOT / "python/benchmarks/engines.py", "model", "--at-least=1")
+
+
+def threads() -> Failures:
+    for model in ("gpt:tiny", "gpt:small"):
+        ratio = speed_ratio(f"--model={model} --seconds=3", "--threads=2", "--threads=1", 3)
+        yield from within(f"speedup of {model} on two threads", ratio, 1.8, 2.5)
+    (predicted,) = re.findall(r"gpt:small .* and (\S+) on 16", unit_tests("speedups_are_predicted", {}))
+    yield from within("predicted speedup of gpt:small on 16 cores", float(predicted), 10, 16)
+
+
+def bf16() -> Failures:
+    (losses,) = re.findall(r"is (\S+) in f32, and (\S+) in bf16", unit_tests("bf16_ends_at", {}))
+    yield from within("difference of the losses", float(losses[1]) - float(losses[0]), -0.01, 0.01)
+
+
+def gpu_lora() -> Failures:
+    """One block of SmolLM2-135M with a small vocabulary, since the whole model would take hours."""
+    install()
+    sizes = "vocab_size=256, hidden_size=576, intermediate_size=1536, num_attention_heads=9, num_key_value_heads=3"
+    model = f"t.LlamaForCausalLM(t.LlamaConfig({sizes}, num_hidden_layers=1))"
+    yield from run("python3 -c", f"import transformers as t; {model}.save_pretrained('model')")
+    ratio = speed_ratio("--device=gpu --from=model --context=128 --batch=4 --seconds=1", "", "--lora=16", 1)
+    yield from within("time of a LoRA step against a full one", ratio, 0, 0.8)
