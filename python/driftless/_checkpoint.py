@@ -1,6 +1,6 @@
 """A script's local state: its optimizers, its model's buffers and whatever else it registers.
 
-The parameters are not part of it. A script that comes back starts from the session's.
+The trained parameters are not part of it. A script that comes back starts from the session's.
 """
 
 import os
@@ -9,11 +9,10 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import torch
-from torch import nn
 
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered, sharded_like
-from driftless._parameters import persistent_buffers
+from driftless._parameters import Parameters, persistent_buffers
 
 
 class Stateful(Protocol):
@@ -27,14 +26,16 @@ class Stateful(Protocol):
 class Checkpoint:
     """One file on rank 0, with whole tensors, so that a group may come back with another number of ranks."""
 
-    def __init__(self, folder: Path, group: Group, model: nn.Module, optimizers: Sequence[torch.optim.Optimizer]):
-        self._path, self._group, self._model, self._optimizers = folder / "checkpoint.pt", group, model, optimizers
+    def __init__(self, folder: Path, group: Group, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]):
+        self._path, self._group, self._optimizers = folder / "checkpoint.pt", group, optimizers
+        self._parameters, self._model = parameters, parameters.model
         self.others: list[Stateful] = []
 
     def save(self) -> None:
         state = {
             "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
             "buffers": {name: gathered(buffer).cpu() for name, buffer in persistent_buffers(self._model).items()},
+            "frozen": {name: gathered(one).cpu() for name, one in self._parameters.changed_frozen().items()},
             "others": [other.state_dict() for other in self.others],
         }
         if self._group.rank != 0:
@@ -61,6 +62,9 @@ class Checkpoint:
             with torch.no_grad():
                 for name, buffer in persistent_buffers(self._model).items():
                     buffer.copy_(sharded_like(buffer, state["buffers"][name]))
+                for name, values in state.get("frozen", {}).items():
+                    tensor = self._parameters.fixed[name]
+                    tensor.copy_(sharded_like(tensor, values))
             for other, saved in zip(self.others, state["others"], strict=True):
                 other.load_state_dict(saved)
         except (LookupError, RuntimeError, ValueError) as error:
@@ -99,7 +103,7 @@ def _is_scheduler(other: Stateful) -> bool:
 
 
 def _load_optimizer(optimizer: torch.optim.Optimizer, saved: dict[str, Any], keep_rates: bool) -> None:
-    """With `keep_rates`, the script's learning rates stay, since its user may have changed them for this run."""
+    """The script's settings stay, since its user may have changed them. Its learning rates do with `keep_rates`."""
     if (kind := saved.pop("type")) != type(optimizer).__name__:
         raise ValueError(f"it was written with {kind}")
     parameters = [tensor for group in optimizer.param_groups for tensor in group["params"]]
@@ -107,7 +111,11 @@ def _load_optimizer(optimizer: torch.optim.Optimizer, saved: dict[str, Any], kee
         for key, value in state.items():
             if isinstance(value, torch.Tensor) and value.shape == parameter.shape and key != "step":
                 state[key] = sharded_like(parameter, value)
-    if keep_rates:
-        for group, own in zip(saved["param_groups"], optimizer.param_groups, strict=True):
-            group.update({key: own[key] for key in ("lr", "initial_lr") if key in own})
+    for group, own in zip(saved["param_groups"], optimizer.param_groups, strict=True):
+        # A cyclic scheduler sets the momentum too. Other entries of a group may be an optimizer's state.
+        kept = ["weight_decay", "eps", *["betas", "momentum"] * (keep_rates or "max_momentum" not in own)]
+        kept += ["lr", "initial_lr", "max_lr", "min_lr"] * keep_rates
+        group.update({key: own[key] for key in kept if key in own})
+        if "initial_lr" in own and group.get("initial_lr") != own["initial_lr"]:
+            logger.warning("the registered scheduler keeps its saved learning rate; `driftless change` can scale it")
     optimizer.load_state_dict(saved)

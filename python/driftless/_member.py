@@ -15,7 +15,7 @@ from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._node import Node
 from driftless._opening import Opened
-from driftless._parameters import Parameters, read, write
+from driftless._parameters import Parameters, fingerprint, read, write
 from driftless._rates import RateScale
 
 # A GradScaler skips single steps. This many in a row are worth a warning.
@@ -47,7 +47,7 @@ class Member:
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
         """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
         self._parameters, self._fresh = parameters, optimizers
-        self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters.model, optimizers)
+        self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
             parameters.arrange(self.description)
 
@@ -70,10 +70,13 @@ class Member:
 
     def next_order(self) -> dict[str, Any] | None:
         """Serves the node until it wants training steps. Returns None once the session has ended."""
+        is_written = False
         while not self.has_ended:
             command = self.group.lead(lambda: self._receive(self._next_command))
             match command["command"]:
                 case "train":
+                    if is_written:
+                        self._parameters.remember_statistics()
                     return self._accept(command)
                 case "read":
                     self.unsent_steps *= command["start"] > 0
@@ -83,6 +86,7 @@ class Member:
                     self._parameters.prepare_to_write()
                     for tensor, part in self._parameters.pieces(command["start"], command["end"]):
                         write(tensor, part, self._payload(part.stop - part.start, torch.float32))
+                    is_written = True
                 case "save":
                     self.checkpoint.save()
                     self._send(torch.zeros(1, dtype=torch.uint8, device="cpu"))
@@ -93,6 +97,7 @@ class Member:
         return None
 
     def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
+        self.description["stop_at"] = order.get("stop_at", self.description["stop_at"])
         warms_up = order["progress"][0] > 0 and not self.resumed
         self._scales += [RateScale(optimizer, warms_up) for optimizer in self._fresh]
         self._fresh = ()
@@ -112,6 +117,7 @@ class Member:
             if not self._parameters.are_finite():
                 raise DriftlessError("training has diverged, and its parameters were not sent; lower the learning rate")
             # A GradScaler has skipped the step.
+            self._parameters.repair_statistics()
             means = means.where(means.isfinite(), self._last_loss)
         self._last_loss = float(means[-1])
         self._send(means)
@@ -187,7 +193,10 @@ class Member:
             self.node.stop()
 
     def load_certified(self, is_final: bool) -> str:
-        """Replaces the model's tensors by the latest certified ones. Returns their state's digest."""
+        """Replaces the model's tensors by the latest certified ones. Returns their state's digest.
+
+        At the start, frozen tensors also get back the values that an earlier run has given them.
+        """
         parent = self.node.folder if self.group.rank == 0 else None
         with tempfile.TemporaryDirectory(dir=parent) as folder:
             path = Path(folder, "model.safetensors")
@@ -205,10 +214,11 @@ class Member:
             parameters.check({name: shapes[name] for name in parameters.trained if name in shapes}, parameters.frozen)
             parameters.prepare_to_write()
             file: Any = safe_open(path, framework="pt") if self.group.rank == 0 else None
-            for name, tensor in own.items():
+            for name, tensor in (own if is_final else own | parameters.fixed).items():
                 if shapes.get(name) == list(tensor.shape):
                     empty = torch.empty(0 if file else tensor.shape, dtype=tensor.dtype, device="cpu")
                     values = file.get_tensor(name).to(tensor.dtype) if file else empty
                     self.group.broadcast(values)
-                    write(tensor, slice(None), values.reshape(-1))
+                    if name in own or fingerprint(values) != parameters.frozen[name]:
+                        write(tensor, slice(None), values.reshape(-1))
         return digest

@@ -24,3 +24,8 @@ def settings_of(optimizer: torch.optim.Optimizer) -> str:
     names = ("lr", "max_lr", "weight_decay", "betas", "momentum")
     each = (", ".join(f"{name}={group[name]}" for name in names if name in group) for group in groups)
     return f"{type(optimizer).__name__}({'; '.join(each)})"
+
+
+def rates_of(optimizers: Sequence[torch.optim.Optimizer]) -> list[float]:
+    """The learning rates, except for tensors, since reading those would wait for a GPU."""
+    return [group["lr"] for one in optimizers for group in one.param_groups if isinstance(group.get("lr"), float)]

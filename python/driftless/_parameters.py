@@ -54,6 +54,19 @@ def persistent_buffers(model: nn.Module) -> dict[str, torch.Tensor]:
     return named(pair for pair in model.named_buffers() if id(pair[1]) in persistent)
 
 
+def _widen_adapters(tensors: Mapping[str, torch.Tensor], trained: Mapping[str, torch.Tensor]) -> None:
+    """Converts 16-bit tensors that are trained on a frozen base to float32, in place, so the optimizer keeps them."""
+    are_narrow = all(one.dtype in (torch.bfloat16, torch.float16) and not is_sharded(one) for one in trained.values())
+    if len(trained) < len(tensors) and are_narrow:
+        for tensor in [one for name, one in trained.items() if "lora_" in name] or trained.values():
+            tensor.grad, tensor.data = None, tensor.data.float()
+
+
+def _sample(tensor: torch.Tensor) -> torch.Tensor:
+    """About a thousand of its values. A tensor's version would not show a change through `.data`."""
+    return gathered(tensor).reshape(-1)[:: tensor.numel() // 1000 + 1].to("cpu", copy=True)
+
+
 def _check_types(tensors: Mapping[str, torch.Tensor], trained: Mapping[str, torch.Tensor]) -> None:
     # Beside float32 adapters, PEFT leaves a new head in the type of the frozen base, whose outputs it takes.
     has_adapters = len(trained) < len(tensors) and any(one.dtype == torch.float32 for one in trained.values())
@@ -63,7 +76,7 @@ def _check_types(tensors: Mapping[str, torch.Tensor], trained: Mapping[str, torc
         if name in trained and tensor.dtype != torch.float32 and not (has_adapters and tensor.element_size() == 2):
             raise DriftlessError(
                 f"{name} is {tensor.dtype}, but trained parameters must be float32, or small updates would be rounded "
-                "away; call model.float(), and use torch.autocast for mixed precision"
+                "away; call .float() on the model or on its trained modules, and use torch.autocast for mixed precision"
             )
 
 
@@ -72,7 +85,9 @@ class Parameters:
 
     def __init__(self, model: nn.Module, trained: Mapping[str, torch.Tensor], frozen: Mapping[str, str]) -> None:
         self.model, self.trained, self.frozen = model, dict(trained), dict(frozen)
-        self._fixed = {name: one for name, one in named(model.named_parameters()).items() if name in frozen}
+        self.fixed = {name: one for name, one in named(model.named_parameters()).items() if name in frozen}
+        self._samples = {name: _sample(one) for name, one in self.fixed.items()}
+        self._statistics: dict[str, torch.Tensor] = {}
         self._names: list[str] = []
         self._ends: list[int] = []
         self._shared: set[str] = set()
@@ -82,11 +97,15 @@ class Parameters:
         cls, model: nn.Module, optimizers: Sequence[torch.optim.Optimizer], unfreeze: Iterable[nn.Module | torch.Tensor]
     ) -> "Parameters":
         """Those of a script's model. Tied weights are listed once."""
+        # DDP has already made its buffers for the gradients' types.
+        has_ddp = any(isinstance(one, nn.parallel.DistributedDataParallel) for one in model.modules())
         model = unwrapped(model)
         _reshard(model)
         tensors = named(model.named_parameters())
         later = {id(one) for part in unfreeze for one in (part.parameters() if isinstance(part, nn.Module) else [part])}
         trained = {name: tensor for name, tensor in tensors.items() if tensor.requires_grad or id(tensor) in later}
+        if not has_ddp:
+            _widen_adapters(tensors, trained)
         _check_types(tensors, trained)
         if not trained:
             raise DriftlessError("the model has no parameter with requires_grad=True")
@@ -174,12 +193,28 @@ class Parameters:
             )
 
     def check_frozen(self) -> None:
-        for name, tensor in self._fixed.items():
+        for name, tensor in self.fixed.items():
             if tensor.requires_grad:
                 raise DriftlessError(
                     f"{name!r} was frozen when the session began, so it is neither exchanged nor saved. Create a new "
                     "session in which every peer declares its layer, as in unfreeze=[model.encoder]"
                 )
+
+    def changed_frozen(self) -> dict[str, torch.Tensor]:
+        """The frozen tensors that the script updates itself, such as a moving average of the weights."""
+        comparable = ((name, one) for name, one in self.fixed.items() if one.dtype == self._samples[name].dtype)
+        return {name: one for name, one in comparable if not torch.equal(_sample(one), self._samples[name])}
+
+    def remember_statistics(self) -> None:
+        tensors = self.exchanged()
+        self._statistics = {name: tensors[name].clone() for name in self._names if name not in self.trained}
+
+    def repair_statistics(self) -> None:
+        """A GradScaler skips a step that overflows, but BatchNorm has already taken in its values."""
+        tensors = self.exchanged()
+        for name, earlier in self._statistics.items():
+            if not tensors[name].isfinite().all():
+                tensors[name].copy_(earlier)
 
     def version(self) -> int:
         """A number that changes when the script writes to the trained tensors."""
@@ -200,7 +235,7 @@ class Parameters:
                 tensors[name] = one
         # A large frozen base is not copied.
         if sum(one.numel() * one.element_size() for one in tensors.values()) > _MOST_REST_BYTES:
-            tensors = {name: one for name, one in tensors.items() if name not in self.frozen}
+            tensors = {name: one for name, one in tensors.items() if name not in self.frozen} | self.changed_frozen()
         return {name: gathered(one).to("cpu", copy=True).contiguous() for name, one in tensors.items()}, tied
 
     def check(self, shapes: Mapping[str, list[int]], frozen: Mapping[str, str]) -> None:

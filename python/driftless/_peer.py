@@ -19,7 +19,7 @@ from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
 from driftless._loader import Epochs, Indices, Loader, options_of
 from driftless._member import Member
-from driftless._optimizers import Optimizers, settings_of, without_wrappers
+from driftless._optimizers import Optimizers, rates_of, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
@@ -70,6 +70,11 @@ def join(
     The model must have the session's tensors, and holds the session's values when this returns. The other keywords
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
     """
+    if "batch_size" in options:
+        raise DriftlessError(
+            "the session sets the batch size. If a batch does not fit, split it, add up the parts' gradients, and call "
+            "peer.step once for the whole"
+        )
     Peer._close_abandoned(invitation, options)
     model, optimizers = without_wrappers(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze)
@@ -101,7 +106,7 @@ class Peer:
         self._losses: list[torch.Tensor] = []
         self._schedules: list[Schedule] = []
         self._warned: set[str] = set()
-        self._rows = 0
+        self._rows, self._first_rates = 0, rates_of(optimizers)
         self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
         self._member = member = Member(group, open_session)
         try:
@@ -164,6 +169,8 @@ class Peer:
             return
         if self._taken > 0 and not is_replaced:
             member.keep_rest()
+            if changed := list(self._parameters.changed_frozen()):
+                self._warn(f"frozen tensors that the script changes, such as {changed[0]!r}, differ between peers")
         if member.is_complete and member.description and member.group.rank == 0:
             _opening.mark_complete(member.node)
         if is_replaced:
@@ -306,6 +313,11 @@ class Peer:
         """Like `batches`, for a site that loads its own: yields once for each step that it should take."""
         if self._member.description.get("samples") is not None:
             raise DriftlessError("in a session with a shared dataset, use `batches`, or create it with private=True")
+        # PyTorch's own seeds are longer than those that people choose.
+        if torch.initial_seed() < 1 << 32:
+            self._warn(
+                "peers with the same seed and data draw the same batches; if so, call torch.seed() before the loop"
+            )
         return (None for _ in self._paced(dataset_size, 0))
 
     def step(self, loss: torch.Tensor | float) -> None:
@@ -370,10 +382,11 @@ class Peer:
             schedule.follow(self._progress)
         is_behind = self._progress * (self.total_steps or 0) > 1.5 * self._taken + 20
         has_scheduler = any("initial_lr" in one.param_groups[0] for one in self._optimizers)
+        has_scheduler |= rates_of(self._optimizers) != self._first_rates
         if is_behind and has_scheduler and not (self._schedules or self._is_progress_used or self._member.resumed):
             self._warn(
                 "this peer takes only some of the session's steps, so a scheduler that counts them will not reach its "
-                "end; call peer.schedule(scheduler) before the loop"
+                "end; call peer.schedule(scheduler) before the loop, or compute the rate from peer.progress"
             )
 
     def _following(self) -> Iterator[Indices]:

@@ -1,5 +1,6 @@
 """Learning rates that follow the session: its owner's factor, a late joiner's warm-up, and a script's scheduler."""
 
+import copy
 import warnings
 from typing import Any
 
@@ -10,6 +11,8 @@ from driftless._errors import DriftlessError
 
 # As many steps as the built-in engine takes.
 WARM_UP_STEPS = 20
+# The progress is an estimate. If it falls by more than this, the session has a later end or was rolled back.
+_JITTER = 0.02
 
 
 class RateScale:
@@ -63,6 +66,9 @@ class Schedule:
             raise DriftlessError(f"say how often a whole run would step this {type(scheduler).__name__}, with steps=")
         self._steps: int = steps
         self._class = type(scheduler)
+        # Most schedulers derive each rate from the previous one, so they can go back only by starting again.
+        self._first_state = copy.deepcopy(scheduler.state_dict())
+        self._first_rates = [float(group["lr"]) for group in scheduler.optimizer.param_groups]
         # An attribute of the instance would become part of its state_dict.
         scheduler.__class__ = type(self._class.__name__, (self._class,), {"step": lambda *_, **__: None})
 
@@ -70,6 +76,10 @@ class Schedule:
         wanted = min(int(progress * self._steps + 1e-3), self._steps - 1)
         if isinstance(self._scheduler, LambdaLR):
             self._scheduler.last_epoch = wanted - 1
+        elif self._scheduler.last_epoch - wanted > _JITTER * self._steps:
+            self._scheduler.load_state_dict(copy.deepcopy(self._first_state))
+            for group, rate in zip(self._scheduler.optimizer.param_groups, self._first_rates, strict=False):
+                _set_rate(group, rate)
         with warnings.catch_warnings():
             # A late joiner catches up before its optimizer's first step.
             warnings.filterwarnings("ignore", "Detected call of|Seems like")

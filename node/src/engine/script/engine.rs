@@ -135,6 +135,7 @@ impl Engine for ScriptEngine {
                 let index = |position: &u64| shuffled_index(self.seed, length, *position);
                 command["indices"] = positions.iter().map(index).collect();
                 command["rate_factor"] = self.rate_factor.into();
+                command["stop_at"] = self.port.outlook().stop_at.into();
                 command["upcoming"] = upcoming.iter().map(index).collect();
             }
             Batches::Tokens(corpus) => {

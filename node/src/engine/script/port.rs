@@ -51,6 +51,8 @@ pub(super) struct Outlook {
     pub wanted: u64,
     /// The leased positions that probably come next.
     pub upcoming: Vec<u64>,
+    /// The session's end, after its owner's changes.
+    pub stop_at: Option<u64>,
 }
 
 /// Where scripts attach to a session.
@@ -162,12 +164,12 @@ impl ScriptPort {
     }
 
     /// Notes the samples of a training command that `session` has just given.
-    pub(crate) fn look_ahead(&self, session: &Session) {
+    pub(crate) fn look_ahead(&self, session: &Session, stop_at: Option<u64>) {
         let steps = self.script().and_then(|script| script.ready.get().map(|ready| ready.lookahead));
         let samples_per_step = session.samples_per_step();
         let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
         *lock(&self.outlook) =
-            Outlook { samples_per_step, wanted, upcoming: session.upcoming_samples(wanted) };
+            Outlook { samples_per_step, wanted, upcoming: session.upcoming_samples(wanted), stop_at };
     }
 
     pub(super) fn outlook(&self) -> MutexGuard<'_, Outlook> {
