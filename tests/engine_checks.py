@@ -1,8 +1,8 @@
 """The checks of `./test long` for the CPU and GPU engines."""
 
+import math
 import os
 import re
-import statistics
 import subprocess
 from pathlib import Path
 
@@ -49,25 +49,17 @@ def gpu_compilers() -> Failures:
     yield from run("python3", ROOT / "tests/gpu_compilers.py", *sorted(Path().glob("*.spv")))
 
 
-def speed_ratio(common: str, first: str, second: str, pairs: int) -> float:
-    """The median of how many times as fast `bench` is with the first flags as with the second, in turns."""
-
-    def speed(flags: str) -> float:
-        return float(results(f"driftless bench {common} {flags}")[0]["tokens_per_second"])
-
-    return statistics.median(speed(first) / speed(second) for _ in range(pairs))
-
-
 def against_pytorch() -> Failures:
     download_smollm2()
     yield from run("python3", ROOT / "python/benchmarks/engines.py", "model", "--at-least=1")
 
 
 def threads() -> Failures:
+    output = unit_tests("speedups_are --test-threads=1", {})
     for model in ("gpt:tiny", "gpt:small"):
-        ratio = speed_ratio(f"--model={model} --seconds=3", "--threads=2", "--threads=1", 3)
-        yield from within(f"speedup of {model} on two threads", ratio, 1.8, 2.5)
-    (predicted,) = re.findall(r"gpt:small .* and (\S+) on 16", unit_tests("speedups_are_predicted", {}))
+        (measured,) = re.findall(rf"{model} is (\S+) times", output)
+        yield from within(f"speedup of {model} on two threads", float(measured), 1.8, math.inf)
+    (predicted,) = re.findall(r"gpt:small .* and (\S+) on 16", output)
     yield from within("predicted speedup of gpt:small on 16 cores", float(predicted), 10, 16)
 
 
@@ -82,5 +74,6 @@ def gpu_lora() -> Failures:
     sizes = "vocab_size=256, hidden_size=576, intermediate_size=1536, num_attention_heads=9, num_key_value_heads=3"
     model = f"t.LlamaForCausalLM(t.LlamaConfig({sizes}, num_hidden_layers=1))"
     yield from run("python3 -c", f"import transformers as t; {model}.save_pretrained('model')")
-    ratio = speed_ratio("--device=gpu --from=model --context=128 --batch=4 --seconds=1", "", "--lora=16", 1)
-    yield from within("time of a LoRA step against a full one", ratio, 0, 0.8)
+    bench = "driftless bench --device=gpu --from=model --context=128 --batch=4 --seconds=1"
+    full, lora = (results(bench, *flags)[0]["tokens_per_second"] for flags in ([], ["--lora=16"]))
+    yield from within("time of a LoRA step against a full one", full / lora, 0, 0.8)

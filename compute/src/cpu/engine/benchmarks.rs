@@ -47,11 +47,9 @@ fn speedups_are_predicted_from_task_times() {
         ("gpt:small", named("gpt:small"), 8),
         ("gpt:2-12-768-256", wide, 4),
     ] {
-        let engine = CpuEngine::new(shape, with_muon(16, batch)).unwrap();
-        let mut engine = CpuEngine { pool: Pool::Caller(Mode::Serial), ..engine };
-        engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
-        let tokens: Vec<u32> =
-            TINY_SHAKESPEARE[..batch * (shape.context + 1)].iter().map(|byte| u32::from(*byte)).collect();
+        let mut engine =
+            CpuEngine { pool: Pool::Caller(Mode::Serial), ..initialized(shape, with_muon(16, batch)) };
+        let tokens = first_batch(shape, batch);
         // The first step touches the buffers.
         let [_, two, sixteen] = [1, 2, 16].map(|cores| {
             let begun = Instant::now();
@@ -61,4 +59,32 @@ fn speedups_are_predicted_from_task_times() {
         });
         println!("{name} is predicted to be {two:.2} times as fast on 2 cores, and {sixteen:.2} on 16");
     }
+}
+
+/// Steps follow each other without a pause, as in a session. After one, the system may wake both threads on the same core.
+#[test]
+#[ignore = "is a benchmark"]
+fn speedups_are_measured_on_two_threads() {
+    for (name, batch, steps) in [("gpt:tiny", 12, 40), ("gpt:small", 8, 2)] {
+        let shape = GptShape::named(name, 256).unwrap();
+        let (tokens, mut times) = (first_batch(shape, batch), [Vec::new(), Vec::new()]);
+        let mut engines = [1, 2].map(|threads| initialized(shape, with_muon(threads, batch)));
+        for turn in [0, 1, 1, 0].into_iter().flat_map(|turn| std::iter::repeat_n(turn, steps)) {
+            let begun = Instant::now();
+            engines[turn].step(Batch::Tokens(&tokens), 1e-3).unwrap();
+            times[turn].push(begun.elapsed());
+        }
+        let [one, two] = times.map(|mut times| *times.select_nth_unstable(steps).1);
+        println!("{name} is {:.2} times as fast on two threads", one.div_duration_f64(two));
+    }
+}
+
+fn initialized(shape: GptShape, options: EngineOptions) -> CpuEngine {
+    let mut engine = CpuEngine::new(shape, options).unwrap();
+    engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
+    engine
+}
+
+fn first_batch(shape: GptShape, batch: usize) -> Vec<u32> {
+    TINY_SHAKESPEARE[..batch * (shape.context + 1)].iter().map(|byte| u32::from(*byte)).collect()
 }
