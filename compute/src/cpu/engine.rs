@@ -47,10 +47,10 @@ const LARGE_WIDTH: usize = 512;
 const LARGE_ROWS: usize = 1024;
 
 /// Threads share a small model's kernels if a shard's positions times the square of the width reach this. Below it, a
-/// product takes less time than waking them.
+/// product takes about as long as waking them, by estimate.
 const SHARED_FROM: usize = 1 << 21;
 
-/// Mixed precision is used from this width on. In narrower products, rounding costs about what it saves.
+/// Mixed precision is used from this width on. It is an estimate of where rounding costs less than it saves.
 const MIXED_WIDTH: usize = 256;
 
 /// The gradient is freed between steps from this many parameters on. The planner has a copy of this constant.

@@ -6,7 +6,7 @@ use crate::gpu::cooperative::{self, Cooperative};
 use crate::gpu::device::Budget;
 use crate::gpu::tiles::Tile;
 
-/// A pass of this many tokens times the model's width fills the largest GPUs, so a longer one would only take memory.
+/// A pass of this many tokens times the model's width should fill the largest GPUs. This has not been measured.
 const PASS_VALUES: usize = 8192 * 768;
 /// With fewer tokens than this, reading the weights and adding up the gradients would slow a pass down.
 const MIN_PASS_TOKENS: usize = 2048;
