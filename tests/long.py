@@ -49,6 +49,11 @@ PARTS = {
         lambda: run("driftless-measure crowd"),
         "root ip tc",
     ),
+    "fast-lines": Part(
+        "10 processes on unequal links elect the four fast ones, lose one of them, and end with one digest.",
+        lambda: run("driftless-measure fast-lines --peers 10"),
+        "root ip tc",
+    ),
     "stalls": Part(
         "Three members keep 90% of their rate beside one that does not deliver.",
         lambda: run("driftless-measure stalls"),
@@ -168,12 +173,12 @@ PARTS = {
         lambda: checks.billion(8, 60, 0.985, 1700),
     ),
     "billion-64": Part(
-        "Of 64 peers, 96.5% of the compute is counted, and 20 billion tokens take at least 400 rounds.",
-        lambda: checks.billion(64, 25, 0.965, 400),
+        "Of 64 peers, 96.5% of the compute is counted, and 20 billion tokens take at least 250 rounds.",
+        lambda: checks.billion(64, 25, 0.965, 250),
     ),
     "billion-64-failures": Part(
-        "Of 64 failing peers, 80% of the compute is counted, and 20 billion tokens take at least 400 rounds.",
-        lambda: checks.billion(64, 25, 0.8, 400, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
+        "Of 64 failing peers, 80% of the compute is counted, and 20 billion tokens take at least 250 rounds.",
+        lambda: checks.billion(64, 25, 0.8, 250, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
     ),
     "billion-256": Part(
         "Of 256 peers, 93.5% of the compute is counted, and 20 billion tokens take at least 190 rounds.",

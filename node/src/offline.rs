@@ -11,7 +11,7 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{CertifiedBlock, Height, Rollback};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::election::Sitting;
-use driftless_protocol::agreed::manifest::Held;
+use driftless_protocol::agreed::manifest::{Held, Manifest};
 use driftless_protocol::agreed::state::{PAGE_BYTES, State};
 use driftless_protocol::agreed::transition::{self, CandidateError, CandidateJob, Invalid, Parent};
 use driftless_protocol::model::layout::LayoutError;
@@ -328,9 +328,13 @@ pub(crate) fn genesis(folder: &SessionFolder, charter: &Charter) -> Result<State
 /// A contribution, a piece of a result or a rollback's parameters, if it is here whole.
 pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root: &Hash) -> Option<Vec<u8>> {
     let longest = charter.lengths.iter().max().copied().unwrap_or(0);
-    let piece = charter.manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
+    let longest_blob = |manifest: &Manifest| {
+        let piece = manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
+        manifest.method.blob_bytes(longest).max(piece)
+    };
+    let fast = charter.manifest.with_fast_rounds().as_ref().map_or(0, longest_blob);
     let statistics = 4 * charter.manifest.extensions().statistics;
-    let update = charter.manifest.method.blob_bytes(longest).max(piece).max(statistics);
+    let update = longest_blob(&charter.manifest).max(fast).max(statistics);
     read_blob(&folder.blobs(), root, update.max(Rollback::max_length(charter)))
 }
 

@@ -9,6 +9,7 @@ mod error;
 pub mod external;
 pub mod parameters;
 pub mod presets;
+mod seats;
 #[doc(hidden)]
 pub mod settings;
 pub mod sizing;

@@ -14,7 +14,9 @@ pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
             Optimizer::AdamW(adamw_of(manifest))
         }
         manifest::Optimizer::Muon { learning_rate: peak } => {
-            Optimizer::Muon { muon: Muon::new(peak / learning_rate), adamw: adamw_of(manifest) }
+            let usual = Muon::new(peak / learning_rate);
+            let momentum = manifest.extensions().muon_momentum.unwrap_or(usual.momentum);
+            Optimizer::Muon { muon: Muon { momentum, ..usual }, adamw: adamw_of(manifest) }
         }
         manifest::Optimizer::Sgd => Optimizer::Sgd(Sgd { weight_decay, clip }),
     }

@@ -60,10 +60,11 @@ impl World {
 pub(crate) fn progress_parameters(setup: &Setup, charter: &Charter, nominal: Option<&Nominal>) -> Terms {
     let links = setup.special.iter().map(|(.., link)| link).chain([&setup.link]);
     let latency = links.clone().map(|link| link.latency + link.jitter).max().unwrap_or(Span::ZERO);
-    let method = &charter.manifest.method;
-    let result = |values| {
-        charter.manifest.combine.encoding().map_or(0, |it| it.piece_bytes(values) * u64::from(it.pieces))
-    };
+    let fast = charter.manifest.with_fast_rounds();
+    let manifest = fast.as_ref().unwrap_or(&charter.manifest);
+    let method = &manifest.method;
+    let result =
+        |values| manifest.combine.encoding().map_or(0, |it| it.piece_bytes(values) * u64::from(it.pieces));
     let lengths = charter.lengths.iter().flat_map(|values| [method.blob_bytes(*values), result(*values)]);
     let one: u64 = lengths.map(|length| nominal.map_or(length, |nominal| nominal.length(length))).sum();
     let peers = setup.peers.len() as u64;

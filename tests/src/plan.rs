@@ -59,9 +59,9 @@ fn new_refuses_a_session_that_does_not_fit_unless_forced() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
     let new = ["new", "crowd", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"];
-    // 1500 contributors are fine, since only 64 are selected. A bandwidth below the session's minimum is not.
+    // 1500 contributors are fine, since at most 256 are selected. A bandwidth below the session's minimum is not.
     let slow = ["--up", "100kB", "--peers", "1500"];
-    run(new.iter().chain(&slow)).refused(1, &["does not fit", "100.0 kB/s", "125.0 kB/s", "--force"]);
+    run(new.iter().chain(&slow)).refused(1, &["does not fit", "100.0 kB/s", "`slowest_link`", "--force"]);
     assert!(std::fs::read_dir(dir.join("sessions")).is_err(), "nothing is left behind");
     let mut node = Running::start(new.iter().chain(&slow).chain(&["--force"]).copied());
     node.event("founded");

@@ -5,9 +5,10 @@ use std::time::Duration;
 use driftless_platform::machine::{free_disk, free_memory};
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_protocol::agreed::manifest::{DataFile, Held};
-use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
+use driftless_protocol::agreed::manifest::{DataFile, Held, Manifest};
+use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, Role, plan};
 use serde::Serialize;
 
 use crate::daemon::download::Activity;
@@ -48,6 +49,46 @@ pub(super) struct Costs {
     written_per_day: u64,
     /// `None` if the session has no end.
     seconds_left: Option<u64>,
+    /// The most that a seat would cost, if the session elects its voters.
+    as_voter: Option<Daily>,
+    #[serde(skip)]
+    is_candidate: bool,
+}
+
+/// The bytes of a day.
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Daily {
+    sent_per_day: u64,
+    received_per_day: u64,
+    written_per_day: u64,
+}
+
+impl Daily {
+    fn of(plan: &Plan, role: Role, allowance: u64) -> Daily {
+        let (sent, received) = plan.total(role);
+        Daily {
+            sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
+            received_per_day: (received / plan.pace.seconds * DAY) as u64,
+            written_per_day: written_per_day(plan.roles.of(role).disk.written_a_day, allowance),
+        }
+    }
+
+    fn max(self, other: Daily) -> Daily {
+        Daily {
+            sent_per_day: self.sent_per_day.max(other.sent_per_day),
+            received_per_day: self.received_per_day.max(other.received_per_day),
+            written_per_day: self.written_per_day.max(other.written_per_day),
+        }
+    }
+}
+
+/// The plan once the crowd that the creator expects has come on home links, and has elected voters with the link `voter`.
+fn busiest_plan(manifest: &Manifest, around: &Circumstances, voter: Line) -> Plan {
+    let features = manifest.features();
+    let contributors = around.peers.contributors.max(features.tuned_for.map_or(0, u32::from));
+    let peers = Peers { contributors, voters: contributors.min(features.seats as u32), ..around.peers };
+    let lines = ByRole { voter, ..ExpectedPeers::default().circumstances(manifest).lines };
+    plan(manifest, &Circumstances { peers, lines, ..*around })
 }
 
 /// How this peer gets the dataset.
@@ -99,7 +140,17 @@ impl Costs {
             writes_per_day: config.writes_per_day,
         };
         let plan = plan(manifest, &around);
-        let (needs, (sent, received)) = (plan.roles.of(role), plan.total(role));
+        let (needs, mut daily) = (plan.roles.of(role), Daily::of(&plan, role, config.writes_per_day));
+        if charter.features.fast_rounds.is_some() {
+            daily = daily.max(Daily::of(
+                &busiest_plan(manifest, &around, Line::default()),
+                role,
+                config.writes_per_day,
+            ));
+        }
+        let may_vote = config.contribute && matches!(manifest.committee, Committee::Elected { .. });
+        let as_voter = may_vote
+            .then(|| Daily::of(&busiest_plan(manifest, &around, own), Role::Voter, config.writes_per_day));
         let total =
             |files: &[_]| files.iter().fold(0, |sum: u64, file: &DataFile| sum.saturating_add(file.length));
         let (texts, others) = (total(charter.texts()), total(&charter.beginnings()));
@@ -128,9 +179,11 @@ impl Costs {
             download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
             memory: needs.memory.total(),
             disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
-            sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
-            received_per_day: (received / plan.pace.seconds * DAY) as u64,
-            written_per_day: written_per_day(needs.disk.written_a_day, config.writes_per_day),
+            sent_per_day: daily.sent_per_day,
+            received_per_day: daily.received_per_day,
+            written_per_day: daily.written_per_day,
+            as_voter,
+            is_candidate: config.stand,
             seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),
         }
     }
@@ -151,7 +204,13 @@ impl Costs {
             ),
             ("duration", time.unwrap_or_else(|| "until you stop it".into())),
         ];
-        let rows: String = rows.iter().map(|(name, value)| format!("\n  {name:20}  {value}")).collect();
+        let as_voter = self.as_voter.map(|Daily { sent_per_day, received_per_day, written_per_day }| {
+            let [up, down, written] = [sent_per_day, received_per_day, written_per_day].map(bytes);
+            let condition = if self.is_candidate { "" } else { " (only with --candidate)" };
+            ("a day as a voter", format!("{up} up, {down} down, {written} written{condition}"))
+        });
+        let rows: String =
+            rows.iter().chain(&as_voter).map(|(name, value)| format!("\n  {name:20}  {value}")).collect();
         format!(
             "Estimated cost of {name}, with {peers} peers at {speed} {steps_per_second:.2} steps/s:{rows}"
         )
@@ -160,7 +219,10 @@ impl Costs {
     /// Whether to ask the user first.
     pub(super) fn are_large(&self) -> bool {
         let part_of_a_day = self.seconds_left.map_or(1.0, |seconds| (seconds as f64 / DAY).min(1.0));
-        let traffic = self.sent_per_day.saturating_add(self.received_per_day) as f64 * part_of_a_day;
+        let as_voter = self.as_voter.filter(|_| self.is_candidate);
+        let as_voter = as_voter.map_or(0, |daily| daily.sent_per_day.saturating_add(daily.received_per_day));
+        let traffic =
+            self.sent_per_day.saturating_add(self.received_per_day).max(as_voter) as f64 * part_of_a_day;
         let takes_much_memory = total_memory().is_some_and(|total| self.memory > total / 2);
         self.download >= LARGE_DOWNLOAD || self.disk >= LARGE || traffic >= LARGE as f64 || takes_much_memory
     }

@@ -56,7 +56,7 @@ pub(crate) struct NodeFlags {
     #[arg(help_heading = "Network", long, value_name = "RATE")]
     pub down: Option<Rate>,
     /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
-    /// public address or a forwarded port.
+    /// public address or a forwarded port. `driftless plan INVITATION` shows a voter's traffic.
     #[arg(help_heading = "Network", long = "candidate", alias = "stand")]
     pub stand: bool,
     /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`

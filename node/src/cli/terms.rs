@@ -119,6 +119,11 @@ struct SessionTerms {
     committee: &'static str,
     /// The voters that the session began with.
     voters: Vec<PeerKey>,
+    /// The most voters, and how many of so many may be faulty.
+    seats: usize,
+    tolerated_faults: usize,
+    #[serde(skip)]
+    has_fast_voters: bool,
     secure_aggregation: bool,
     #[serde(skip)]
     has_round_keys: bool,
@@ -132,7 +137,12 @@ struct SessionTerms {
 impl SessionTerms {
     fn of(charter: &Charter, creator: PeerKey, privacy: Option<Budget>) -> SessionTerms {
         let manifest = &charter.manifest;
+        let is_elected = matches!(manifest.committee, Committee::Elected { .. });
+        let seats = if is_elected { charter.features.seats } else { charter.founding_seats().len() };
         SessionTerms {
+            seats,
+            tolerated_faults: seats - charter.quorum(seats),
+            has_fast_voters: charter.features.fast_voters,
             name: manifest.name.clone(),
             creator,
             rules: manifest.rules,
@@ -161,7 +171,12 @@ impl SessionTerms {
         };
         let voters = self.voters.iter().map(|key| key.short()).collect::<Vec<_>>().join(", ");
         let decided_by = match self.committee {
-            "elected" => format!("{voters} at first, then voters elected from the members"),
+            "elected" => format!(
+                "{voters} at first, then voters elected from the members{}: up to {}, of which {} may be faulty",
+                if self.has_fast_voters { " by the bandwidth that they measure and publish" } else { "" },
+                self.seats,
+                self.tolerated_faults
+            ),
             "steward" => format!("{voters} alone"),
             _ => format!("a quorum of {voters}"),
         };

@@ -2,6 +2,7 @@
 
 use driftless_presets::settings::{ExpectedPeers, Settings, default_tokens};
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::planner::{Circumstances, Line, plan};
 
 use crate::terminal::output::Output;
@@ -32,9 +33,12 @@ pub(crate) fn report_share(
         Line { up, down } => format!(" (voters: {up} and {down})"),
     };
     let share = plan.counted_share(&around.peers);
+    let spread = peers
+        .spread
+        .map_or(String::new(), |factor| format!(" on average (a quarter of them {factor} times as fast)"));
     output.note(&format!(
-        "plan: with {contributors} peers at {up} up, {down} down{voters} and {}{:.2} steps per second, about {:.0}% of their compute \
-         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot)",
+        "plan: with {contributors} peers at {up} up, {down} down{voters} and {}{:.2} steps per second{spread}, about {:.0}% of their compute \
+         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot, {} voters)",
         if peers.has_speed() { "" } else { "an assumed " },
         around.steps_per_second,
         100.0 * share,
@@ -43,6 +47,7 @@ pub(crate) fn report_share(
         manifest.combine,
         if manifest.features().forwarding { ", voters forward the updates" } else { "" },
         manifest.max_contributors,
+        around.peers.voters,
     ));
     if share < LOW_SHARE && peers.is_given() {
         output.note(&format!(
@@ -51,6 +56,18 @@ pub(crate) fn report_share(
             share * f64::from(contributors)
         ));
     }
+}
+
+fn fibre() -> Rate {
+    Rate::bytes_per_second(125_000_000)
+}
+
+/// What the expected peers are worth if the seats go to members with 1 Gbit/s, as they would in this session.
+pub(crate) fn worth_with_fast_voters(settings: &Settings) -> Option<f64> {
+    let worth = settings.worth_with_voters_on(Line { up: fibre(), down: fibre() })?;
+    // A reserve is not counted, and so cannot be elected.
+    let features = settings.manifest.features();
+    (features.fast_voters && !features.reserves).then_some(worth.machines)
 }
 
 /// Says what the expected peers are worth, if that can be estimated, and what to change if it is little.
@@ -69,6 +86,19 @@ pub(crate) fn worth(settings: &Settings, useful_peers: Option<u32>) -> Option<St
         worth.rounds,
         manifest.method.period(),
     );
+    if u32::from(manifest.max_contributors) < peers {
+        text += &format!(
+            ". More than {} contributors would add nothing, so the other peers wait for a free place",
+            manifest.max_contributors
+        );
+    }
+    if let Some(fast) = worth_with_fast_voters(settings).filter(|fast| *fast > 1.1 * worth.machines) {
+        text += &format!(
+            ". If {} candidates have lines of {}, they are elected and raise that factor to {fast:.1}",
+            around.peers.voters,
+            fibre()
+        );
+    }
     text.extend(
         useful_peers
             .map(|peers| format!(". A budget of {} tokens can use about {peers} peers", around.tokens)),

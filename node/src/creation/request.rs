@@ -38,6 +38,8 @@ pub(crate) struct Request {
     pub rules: Option<u32>,
     /// Who votes, if that was given.
     pub voters: Option<Voters>,
+    /// The most voters that are elected, if that was given.
+    pub seats: Option<u8>,
     /// Whether peers may join without an invitation.
     pub is_open: bool,
     pub sites: Sites,
@@ -109,6 +111,7 @@ impl Request {
             seed: None,
             rules: None,
             voters: None,
+            seats: None,
             is_open: false,
             sites: Sites::default(),
             overrides: Overrides::default(),
@@ -146,6 +149,7 @@ impl Request {
         if draft.manifest.features().extensions {
             draft.manifest.set_owner(Some(creator.signer.key()));
             let mut extensions = draft.manifest.extensions();
+            extensions.seats = self.seats.or(extensions.seats);
             if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
                 extensions.hub_datasets = Some(self.hub_datasets.clone());
             }
@@ -208,6 +212,7 @@ impl Request {
         let mut requested = Requested::new(start, self.overrides, self.peers);
         (requested.rules, requested.adds_noise, requested.has_pacing) =
             (self.rules, self.privacy.is_some(), self.pacing.is_some());
+        requested.seats = self.seats;
         requested
     }
 

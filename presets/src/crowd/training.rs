@@ -11,6 +11,8 @@ const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;
+/// Beyond this many peers the momentum falls, until there are four times as many.
+const SMALL_CROWD: f64 = 16.0;
 /// Shorter runs get no higher learning rate than one of this many steps.
 const FEWEST_STEPS: f64 = 150.0;
 
@@ -44,6 +46,22 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
     let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let forgotten = rounded(batch / REMEMBERED_TOKENS).max(1e-3);
     extensions.beta2 = (forgotten < 0.01).then_some(1.0 - forgotten);
+    manifest.set_extensions(extensions);
+}
+
+/// Like [`set_training`], for this many `peers` in a round. The mean of a large crowd has little noise, so it needs less momentum,
+/// to which its delay and its residuals add.
+pub(super) fn set_crowd_training(manifest: &mut Manifest, steps: f64, peers: u32) {
+    set_training(manifest, steps);
+    let largeness = (f64::from(peers) / SMALL_CROWD).log(4.0).min(1.0);
+    if largeness <= 0.0 {
+        return;
+    }
+    let between = |small: f64, large: f64| small + largeness * (large - small);
+    manifest.training.learning_rate = rounded(between(1.0, 0.7) * f64::from(manifest.training.learning_rate));
+    let mut extensions = manifest.extensions();
+    extensions.muon_momentum = Some(rounded(between(0.95, 0.88)));
+    extensions.beta1 = Some(rounded(between(BETA1.into(), 0.3)));
     manifest.set_extensions(extensions);
 }
 

@@ -4,7 +4,7 @@
 //! the number of peers, the delay of an exchange and the codec's error. The constants are fitted to `driftless-sim table worth`.
 
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::planner::{Circumstances, Plan};
+use driftless_protocol::planner::{Circumstances, Plan, has_fast_voters};
 
 /// Training in this many steps takes twice the tokens of training in very many.
 const CRITICAL_STEPS: f64 = 100.0;
@@ -26,9 +26,25 @@ pub struct Worth {
     pub is_extrapolated: bool,
 }
 
+/// What the estimate needs to know besides the plan.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Workload {
+    /// A step takes as long as this many further tokens would.
+    pub overhead: f64,
+    /// A quarter of the peers is this many times as fast as the others.
+    pub spread: f64,
+}
+
 /// The time of a run in this many `steps` of `batch` tokens, relative to the time of its tokens in an ideal one.
 fn inner_cost(steps: f64, batch: f64, overhead: f64) -> f64 {
     (1.0 + CRITICAL_STEPS / steps + steps / MOST_STEPS) * (1.0 + overhead / batch)
+}
+
+/// The number of equally fast peers whose mean is as noisy as that of these, a quarter of whom is `spread` times as fast. The fast
+/// ones take more steps and weigh more, so such a crowd behaves like a smaller one of faster machines.
+fn effective_peers(peers: u32, spread: f64) -> f64 {
+    let (fast, slow) = (f64::from(peers / 4), f64::from(peers - peers / 4));
+    (slow + fast * spread).powi(2) / (slow + fast * spread * spread)
 }
 
 fn is_measured(parameters: u64, peers: u32, rounds: f64) -> bool {
@@ -36,28 +52,37 @@ fn is_measured(parameters: u64, peers: u32, rounds: f64) -> bool {
 }
 
 impl Worth {
-    /// The estimate for a manifest of [`choose`](super::choose). A step takes as long as `overhead` further tokens would.
-    pub(super) fn of(manifest: &Manifest, around: &Circumstances, plan: &Plan, overhead: f64) -> Worth {
-        let (tokens, peers) = (around.tokens as f64, f64::from(plan.drawn));
+    /// The estimate for a manifest of [`choose`](super::choose).
+    pub(super) fn of(manifest: &Manifest, around: &Circumstances, plan: &Plan, workload: Workload) -> Worth {
+        let Workload { overhead, spread } = workload;
+        let fast = manifest.with_fast_rounds().filter(|_| has_fast_voters(manifest, around));
+        let manifest = fast.as_ref().unwrap_or(manifest);
+        let (tokens, selected) = (around.tokens as f64, f64::from(plan.drawn));
+        let peers = effective_peers(plan.drawn, spread);
         let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
         let rounds = plan.slots / plan.blobs.len() as f64;
         let bits = 8.0 * plan.blobs.iter().sum::<u64>() as f64 / plan.parameters as f64;
-        let delay = (plan.pace.exchange / plan.pace.period).min(1.0);
+        // A result waits for the end of a step.
+        let delay = ((plan.pace.exchange + 0.5 / around.steps_per_second) / plan.pace.period).min(1.25);
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
         // In a large crowd, a coarse result costs less than the rounds that it saves.
-        let coarseness = 0.15 * (16.0 / peers).min(1.0).powi(2) / (result_bits * result_bits);
-        let codecs = bits.min(1.5).powf(-0.5) * (1.0 + coarseness);
-        let crowding = (1.0 - 1.0 / peers).powi(3) * (peers / 16.0).max(1.0).powf(0.25);
-        let excess = 115.0 * crowding * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
+        let coarseness = 0.15 * (16.0 / peers).min(1.0).powf(0.8) / (result_bits * result_bits);
+        // Below a fifth of a bit, the residual holds an update back for so long that more rounds of fewer bits gain nothing.
+        let codecs = bits.min(1.5).powf(-0.45) * (0.2 / bits).max(1.0).sqrt() * (1.0 + coarseness);
+        let crowding = (1.0 - 1.0 / peers).powi(3) * (peers / 16.0).max(1.0).powf(0.2);
+        let excess = 70.0 * crowding * codecs * (1.0 + 0.4 * delay) / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
+        // Even exact and immediate means fall short of one optimizer on all gradients, the more so the fewer steps each peer takes.
+        let steps = tokens / (peers * batch);
+        let excess = excess + 55.0 * (peers - 1.0).powf(0.7) / steps;
 
         let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));
         let alone =
             alone.map(|batch| inner_cost(tokens / batch, batch, overhead)).fold(f64::INFINITY, f64::min);
-        let cost = inner_cost(tokens / (peers * batch), batch, overhead) + excess * (1.0 + overhead / batch);
+        let cost = inner_cost(steps, batch, overhead) + excess * (1.0 + overhead / batch);
         Worth {
-            machines: peers * plan.pace.utilization * alone / cost,
+            machines: selected * plan.pace.utilization * alone / cost,
             rounds,
             is_extrapolated: !is_measured(plan.parameters, plan.drawn, rounds),
         }
@@ -67,6 +92,15 @@ impl Worth {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_fast_peer_among_four_leaves_fewer_than_two_effective_ones() {
+        assert_eq!(
+            [effective_peers(16, 1.0), effective_peers(4, 3.0), effective_peers(3, 10.0)],
+            [16.0, 3.0, 3.0]
+        );
+        assert_eq!(effective_peers(4, 10.0), 169.0 / 103.0);
+    }
 
     /// The sizes are those of the Llama and `gpt:tiny` in docs/research/benchmarks.md.
     #[test]

@@ -46,6 +46,8 @@ pub struct ExpectedPeers {
     pub steps_per_second: Option<f64>,
     /// A peer's speed in tokens, at the given or the model's usual batch size.
     pub tokens_per_second: Option<f64>,
+    /// A quarter of the peers is this many times as fast as the others. The speeds above are then their mean.
+    pub spread: Option<f64>,
 }
 
 impl ExpectedPeers {
@@ -99,7 +101,7 @@ impl ExpectedPeers {
         let usual_speed = (FLOPS / (6.0 * parameters as f64 * per_step)).min(MAX_STEPS);
         let contributors = self.count();
         let voters = self.voters.unwrap_or(match &manifest.committee {
-            Committee::Elected { .. } => Peers::all_voting(contributors).voters,
+            Committee::Elected { .. } => contributors.min(manifest.features().seats as u32),
             Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),
             Committee::Steward { .. } => 1,
         });

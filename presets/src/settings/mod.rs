@@ -4,20 +4,20 @@
 mod expected;
 
 use driftless_protocol::agreed::manifest::{
-    Admission, EXTENSIBLE_RULES, Extensions, Manifest, Pacing, Preset, TimedRounds,
+    Admission, EXTENSIBLE_RULES, Extensions, FastRounds, Manifest, Pacing, Preset, TimedRounds,
 };
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::{Circumstances, Plan, plan, plan_of_blobs};
+use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, plan, plan_of_blobs};
 
 pub use expected::{ExpectedPeers, LATENCY, PEERS};
 
-use crate::crowd::{self, Choice, Crowd, Worth};
+use crate::crowd::{self, Choice, Crowd, Search, Worth};
 use crate::defaults::{clip_for, method_for};
 use crate::presets::Overrides;
 use crate::sizing::{self, Open};
-use crate::{external, tuning};
+use crate::{external, seats, tuning};
 
 /// The compute-optimal length of a run, by the Chinchilla rule.
 const TOKENS_PER_PARAMETER: u64 = 20;
@@ -58,6 +58,8 @@ pub struct Requested {
     pub adds_noise: bool,
     /// Whether a pacing was given.
     pub has_pacing: bool,
+    /// The most seats of an elected committee, if that was given.
+    pub seats: Option<u8>,
     /// The settings that may be chosen, as far as the overrides leave them open.
     pub open: Open,
     /// Whether the optimizer takes time and messages take bandwidth, as they do outside the simulator.
@@ -76,15 +78,22 @@ pub struct Settings {
     pub around: Circumstances,
     /// What they are worth, if the session has the defaults for training from scratch.
     pub worth: Option<Worth>,
-    /// The search that chose those defaults, and its input.
-    search: Option<(Crowd, Manifest)>,
+    /// The search that chose those defaults.
+    search: Option<Search>,
 }
 
 impl Settings {
     /// The number of peers that the token budget can use, if the worth is known. This repeats the search several times.
     #[must_use]
     pub fn useful_peers(&self) -> Option<u32> {
-        self.search.as_ref().map(|(crowd, draft)| crowd.useful_peers(draft))
+        self.search.as_ref().map(Search::useful_peers)
+    }
+
+    /// What the same session is worth if its voters turn out to have this link.
+    #[must_use]
+    pub fn worth_with_voters_on(&self, voter: Line) -> Option<Worth> {
+        let around = Circumstances { lines: ByRole { voter, ..self.around.lines }, ..self.around };
+        Some(self.search.as_ref()?.evaluate(self.manifest.clone(), around).worth)
     }
 }
 
@@ -108,6 +117,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         extend(&mut draft, |extensions| extensions.full_work = applies);
         tuning::scale_with_peers(&mut draft, &requested.overrides);
     }
+    extend(&mut draft, |extensions| extensions.seats = requested.seats);
     wait_for_sites(&mut draft, requested);
     let mut settings = match requested.is_for_crowd(is_private) {
         true => for_crowd(draft, requested),
@@ -147,6 +157,7 @@ impl Requested {
             rules: None,
             adds_noise: false,
             has_pacing: false,
+            seats: None,
             open,
             has_overheads: true,
         }
@@ -200,20 +211,23 @@ fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
         period: requested.has_open_period(),
         aggregation: overrides.combine.is_none(),
     };
-    let usual = crowd.choose(&draft);
-    let short = crowd.for_short_rounds(&draft, &usual).filter(|_| has_overheads);
+    let (seats, spread) = (seats::choices(&draft), peers.spread.unwrap_or(1.0));
+    let may_have_reserves = peers.has_speed() && draft.admission != Admission::Open;
+    let search = Search { crowd, given: draft, seats, may_have_reserves, spread };
+    let usual = search.choose();
+    let short = search.for_short_rounds(&usual).filter(|_| has_overheads);
     // Short rounds last as long as their exchanges. Longer ones keep their planned time, whatever the members' speeds turn out to be.
     let time = if short.is_some() { Span::ZERO } else { round_time(&usual.plan) };
     let Choice { mut manifest, around, plan, worth } = short.unwrap_or(usual);
     extend(&mut manifest, |extensions| extensions.tuned_for = Some(plan.drawn as u16));
     set_rounds(&mut manifest, requested, time, 1);
-    Settings {
-        manifest,
-        method: MethodName::TernLoCo,
-        around,
-        worth: Some(worth),
-        search: Some((crowd, draft)),
+    if let Some((FastRounds { update, result, .. }, fast)) = search.for_fast_voters(&manifest, &around) {
+        let time = bounded_time(&manifest, round_time(&fast.plan));
+        extend(&mut manifest, |extensions| {
+            extensions.fast_rounds = Some(FastRounds::new(update, result, time))
+        });
     }
+    Settings { manifest, method: MethodName::TernLoCo, around, worth: Some(worth), search: Some(search) }
 }
 
 /// The least time that gives a plan's period. Members add an eighth of their exchanges to it.
@@ -223,7 +237,7 @@ fn round_time(Plan { pace, blobs, .. }: &Plan) -> Span {
 }
 
 fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {
-    let (around, is_private) = (requested.peers.circumstances(&manifest), manifest.data.is_private());
+    let (mut around, is_private) = (requested.peers.circumstances(&manifest), manifest.data.is_private());
     let mut method = requested.method(&manifest.model, is_private);
     let is_tuned = requested.start == Start::Pretrained && requested.has_open_period();
     if is_tuned {
@@ -233,9 +247,21 @@ fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {
         manifest.method = preset.method;
     }
     if requested.peers.is_given() && manifest.model.is_of_texts() {
-        (method, manifest) =
-            fit_to_links(method, &manifest, requested, &around).unwrap_or((method, manifest));
+        // The fewest voters are enough if they encode the mean, and each costs every member an upload.
+        let fewest = seats::choices(&manifest).into_iter().find(|seats| *seats < around.peers.voters);
+        let with_fewest = fewest.and_then(|voters| {
+            let around = Circumstances { peers: Peers { voters, ..around.peers }, ..around };
+            let (method, mut manifest) = fit_to_links(method, &manifest, requested, &around)?;
+            seats::arrange(&mut manifest, fewest);
+            manifest.combine.encoding().map(|_| (method, manifest, around))
+        });
+        (method, manifest, around) = with_fewest.unwrap_or_else(|| {
+            let (method, manifest) =
+                fit_to_links(method, &manifest, requested, &around).unwrap_or((method, manifest));
+            (method, manifest, around)
+        });
     }
+    seats::arrange(&mut manifest, None);
     let steps = manifest.method.period();
     set_rounds(&mut manifest, requested, Span::ZERO, steps);
     if is_tuned && requested.peers.has_speed() {
@@ -279,14 +305,18 @@ fn fit_to_links(
 
 /// Sets the rounds by time, unless their steps or their pacing were given, or the session cannot have such rounds.
 fn set_rounds(manifest: &mut Manifest, requested: &Requested, time: Span, steps: u32) {
-    let time = time
-        .max(MIN_ROUND)
-        .max(MIN_BLOCK.times(manifest.method.fragments().into()))
-        .min(manifest.deadline.maximum);
+    let time = bounded_time(manifest, time);
     let is_open = requested.has_open_period() && !requested.has_pacing;
     extend(manifest, |extensions| extensions.timed_rounds = is_open.then(|| TimedRounds::new(time, steps)));
     let effective = manifest.features().timed_rounds;
     extend(manifest, |extensions| extensions.timed_rounds = effective);
+}
+
+/// The nearest time that a round of this session may have.
+fn bounded_time(manifest: &Manifest, time: Span) -> Span {
+    time.max(MIN_ROUND)
+        .max(MIN_BLOCK.times(manifest.method.fragments().into()))
+        .min(manifest.deadline.maximum)
 }
 
 fn extend(manifest: &mut Manifest, change: impl FnOnce(&mut Extensions)) {

@@ -237,11 +237,12 @@ impl Charter {
         self.manifest.is_masked()
     }
 
-    /// The length of each piece of a stream's results, and of all its pieces; zeros if the mean is not encoded.
-    pub(crate) fn result_bytes(&self, stream: u16) -> (u64, u64) {
-        let values = self.lengths[usize::from(stream)];
-        let encoding = self.manifest.combine.encoding();
-        encoding.map_or((0, 0), |encoding| (encoding.piece_bytes(values), encoding.bytes(values)))
+    /// The usual length of a stream's results; zero if the mean is not encoded.
+    pub(crate) fn result_bytes(&self, stream: u16) -> u64 {
+        self.manifest
+            .combine
+            .encoding()
+            .map_or(0, |encoding| encoding.bytes(self.lengths[usize::from(stream)]))
     }
 
     /// The key whose invitation a joiner needs; `None` in an open session.

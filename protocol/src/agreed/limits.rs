@@ -108,7 +108,7 @@ pub(crate) fn check_payload(what: &'static str, payload: &Payload) -> Result<(),
     }
 }
 
-/// The copies of each blob that a committee of this many seats hands to the swarm.
+/// The copies of each blob that a committee of this many seats hands to the swarm. Few voters would take long for many.
 pub(crate) fn seeded_copies(seats: usize) -> usize {
-    seats.clamp(2, 4)
+    (seats / 3).clamp(2, 4)
 }

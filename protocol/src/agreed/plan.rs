@@ -31,6 +31,13 @@ pub struct Aggregation {
     pub masks: Vec<Mask>,
 }
 
+impl Aggregation {
+    /// One of its updates, all of which have one codec.
+    pub(crate) fn any_update(&self) -> Option<&Payload> {
+        self.parts.first().map(|part| &part.payload)
+    }
+}
+
 /// One contribution to an outer step.
 #[derive(Debug, Clone)]
 pub struct Part {

@@ -1,12 +1,13 @@
 //! The settings that a session's owner can change, as they are in a given state.
 
-use super::block::Change;
+use super::block::{Change, Payload};
 use super::charter::Charter;
 use super::committee::Committee;
-use super::manifest::TimedRounds;
+use super::manifest::{FastRounds, TimedRounds};
 use super::membership::{ControlPage, LeaseRules, MISSED_LIMIT};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Span;
+use crate::method::EncodedMean;
 
 /// A growing lease holds at most this many steps.
 pub(super) const MAX_LEASED_STEPS: u32 = 1 << 16;
@@ -86,7 +87,30 @@ impl Charter {
     /// The least length of a round, if rounds are set by time. A period that the owner sets ends that.
     #[doc(hidden)]
     pub fn timed_rounds(&self, control: &ControlPage) -> Option<TimedRounds> {
-        self.features.timed_rounds.filter(|_| control.changed_periods().next().is_none())
+        let rounds = self.features.timed_rounds.filter(|_| control.changed_periods().next().is_none())?;
+        Some(self.fast_slot(control, 0).map_or(rounds, |fast| TimedRounds::new(fast.time, rounds.steps)))
+    }
+
+    /// The codecs of a stream's open slot, if they are not the manifest's.
+    pub(crate) fn fast_slot(&self, control: &ControlPage, stream: u16) -> Option<FastRounds> {
+        self.features.fast_rounds.filter(|_| control.is_fast_slot(stream))
+    }
+
+    /// The codecs of the slot that counts this update, if they are not the manifest's. This needs no state.
+    #[doc(hidden)]
+    pub fn fast_slot_of(&self, stream: u16, update: &Payload) -> Option<FastRounds> {
+        let values = *self.lengths.get(usize::from(stream))?;
+        self.features.fast_rounds.filter(|fast| fast.update.encoded_len(values) == update.bytes())
+    }
+
+    /// The encoding of the result of the slot that counts this update, if the mean is encoded.
+    pub(crate) fn encoding_of(&self, stream: u16, update: Option<&Payload>) -> Option<EncodedMean> {
+        let usual = self.manifest.combine.encoding()?;
+        Some(
+            update
+                .and_then(|update| self.fast_slot_of(stream, update))
+                .map_or(usual, |fast| fast.encoding(usual)),
+        )
     }
 
     /// A member is removed once it has missed this many slots in a row. In an open session, misses widen its clipping threshold,

@@ -35,6 +35,8 @@ pub(super) struct Deliveries {
     pub swarm: Option<f64>,
     /// The blobs that each voter forwards to the others, once the pushes have arrived.
     pub forwarded: f64,
+    /// The share of a result that each voter hands to the swarm, in lengths of a contribution.
+    pub seeded: f64,
 }
 
 /// The average role of the mirrors in delivering one blob.
@@ -110,6 +112,7 @@ pub(super) fn deliveries(peers: &Peers, selected: u32) -> Deliveries {
         voters_fetch: mean(|author| author.from_voters + author.from_others) > 1e-9,
         swarm: None,
         forwarded: 0.0,
+        seeded: 0.0,
     }
 }
 
@@ -128,24 +131,37 @@ pub(super) fn deliveries_beside_lists(peers: &Peers, selected: u32) -> Deliverie
         },
         Role::Follower => Delivered { received: f64::from(selected), ..Delivered::default() },
     };
-    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false, swarm: None, forwarded: 0.0 }
+    Deliveries {
+        per_peer: ByRole::new(delivered),
+        voters_fetch: false,
+        swarm: None,
+        forwarded: 0.0,
+        seeded: 0.0,
+    }
 }
 
 /// The deliveries with an encoded mean, whose `pieces` pieces are together `result` times as long as a contribution.
 /// Authors serve all voters, or two with `forwarding`. Voters hand out a few copies of the result, and the other peers pass it on
-/// (`session/follow/swarm.rs`).
+/// (`session/follow/swarm.rs`), unless the voters are `serving` all of them. An author then serves one voter.
 pub(super) fn deliveries_of_results(
     peers: &Peers,
     selected: u32,
     result: f64,
     pieces: u8,
     forwarding: bool,
+    serving: bool,
 ) -> Deliveries {
     let [contributors, voters, selected] = [peers.contributors, peers.voters, selected].map(f64::from);
     let (share, others) = (selected / contributors, peers.count() - peers.voters);
-    let copies = others.min(seeded_copies(peers.voters as usize) as u32);
+    let copies = if serving { others } else { others.min(seeded_copies(peers.voters as usize) as u32) };
     let passed_on = result * (1.0 - f64::from(copies) / f64::from(others.max(1)));
-    let uploads = if forwarding { voters.min(COPIES) } else { voters };
+    let uploads = if serving {
+        1.0
+    } else if forwarding {
+        voters.min(COPIES)
+    } else {
+        voters
+    };
     let forwarded = share * (contributors - voters) * (voters - uploads) / voters;
     let delivered = |role: Role| match role {
         Role::Voter => Delivered {
@@ -164,12 +180,13 @@ pub(super) fn deliveries_of_results(
     };
     // The copies of a piece double in the time of one piece.
     let doublings = (others / copies.max(1)).checked_ilog2().unwrap_or(0);
-    let swarm = SWARM_SLACK * (1.0 + f64::from(doublings) / f64::from(pieces));
+    let swarm = if serving { 1.0 } else { SWARM_SLACK * (1.0 + f64::from(doublings) / f64::from(pieces)) };
     Deliveries {
         per_peer: ByRole::new(delivered),
-        voters_fetch: voters > COPIES,
+        voters_fetch: voters > COPIES || serving,
         swarm: Some(swarm),
         forwarded,
+        seeded: if serving { 0.0 } else { result * f64::from(copies) / voters },
     }
 }
 
@@ -197,7 +214,7 @@ mod tests {
     #[test]
     fn with_forwarding_a_contributor_uploads_two_copies_and_the_voters_the_rest() {
         let peers = Peers { contributors: 256, voters: 16, followers: 0 };
-        let Deliveries { per_peer, .. } = deliveries_of_results(&peers, 256, 0.0, 16, true);
+        let Deliveries { per_peer, .. } = deliveries_of_results(&peers, 256, 0.0, 16, true, false);
         // Each voter sends 1 / 16 of the 240 contributors' updates to 14 others, and its own to 15.
         assert_eq!([per_peer.contributor.sent, per_peer.voter.sent], [2.0, 15.0 * 14.0 + 15.0]);
     }

@@ -47,6 +47,7 @@ pub use path::LossyPath;
 pub use period::ShortenedPeriod;
 
 use crate::agreed::manifest::{Manifest, Pacing};
+use crate::agreed::membership::can_serve_all;
 use crate::basics::rate::Rate;
 use crate::basics::time::Span;
 
@@ -247,6 +248,9 @@ pub fn plan_of_blobs(manifest: &Manifest, around: &Circumstances) -> Plan {
 }
 
 fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool) -> Plan {
+    if let Some(fast) = manifest.with_fast_rounds().filter(|_| has_fast_voters(manifest, around)) {
+        return plan_with(&fast, around, counts_messages);
+    }
     let Peers { contributors, voters, .. } = around.peers;
     assert!((1..=contributors).contains(&voters), "there must be 1 to `contributors` voters");
     let steps = steps(manifest, around.steps_per_second);
@@ -260,7 +264,15 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
         (Some(_), _) => deliveries::deliveries_beside_lists(&around.peers, selected),
         (_, Some(encoding)) => {
             let (result, forwarding) = (result / mean, manifest.extensions().forwarding);
-            deliveries::deliveries_of_results(&around.peers, selected, result, encoding.pieces, forwarding)
+            let serving = has_fast_voters(manifest, around);
+            deliveries::deliveries_of_results(
+                &around.peers,
+                selected,
+                result,
+                encoding.pieces,
+                forwarding,
+                serving,
+            )
         }
         _ => deliveries::deliveries(&around.peers, selected),
     };
@@ -309,6 +321,15 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
         Needs { bytes, memory, disk }
     });
     Plan { parameters: manifest.model.parameters(), steps, blobs, drawn: selected, roles, pace, slots }
+}
+
+/// Whether the voters will find their links fast enough to forward the updates and to serve the results.
+#[doc(hidden)]
+pub fn has_fast_voters(manifest: &Manifest, Circumstances { peers, lines, .. }: &Circumstances) -> bool {
+    let [voter, usual] = [lines.voter, lines.contributor].map(|line| line.up.limit().unwrap_or(u64::MAX));
+    manifest.extensions().fast_voters
+        && peers.contributors >= 2 * peers.voters
+        && can_serve_all(voter, usual, peers.contributors.into(), peers.voters.into())
 }
 
 /// The mean length of a slot's result; zero if the mean is not encoded.

@@ -227,7 +227,11 @@ fn exchange(
         let forwarded = if role == Role::Voter { deliveries.forwarded } else { 0.0 };
         through((one.sent - one.sent_first - forwarded) * blob, line.up).max(through(down * blob, line.down))
     });
-    let transfer = (first + if others { second * deliveries.swarm.unwrap_or(1.0) } else { 0.0 }).max(line);
+    let spreading = if others { second * deliveries.swarm.unwrap_or(1.0) } else { 0.0 };
+    // Members can pass a result on only once the voters have handed it out. Where that takes longer, it is in `second` already.
+    let handing_out = through(deliveries.seeded * blob, up);
+    let spreading = spreading + if counts_trips && handing_out < second { handing_out } else { 0.0 };
+    let transfer = (first + spreading).max(line);
     let transfer = if is_direct { line } else { transfer };
     let mut ways = 0.0;
     if peers.count() > 1 {
@@ -247,7 +251,14 @@ fn exchange(
         // The contributors' links, the voters' links and the voters' CPUs each work on another slot.
         Some(_) => {
             let deciding = voting + VOTES * around.latency.0 as f64 / 1e6;
-            (transfer - forwarding).max(line).max(deciding).max(whole / overlapping as f64)
+            let Line { up, .. } = around.lines.contributor;
+            let uploading = through(deliveries.per_peer.contributor.sent_first * blob, up) + spreading;
+            // With timed rounds, a fragment is sent again only after the step in which its result arrives.
+            let (busiest, whole) = match counts_trips {
+                true => (uploading, whole + 0.5 / around.steps_per_second),
+                false => (transfer - forwarding, whole),
+            };
+            busiest.max(line).max(deciding).max(whole / overlapping as f64)
         }
     };
     Exchange { line, transfer, whole }

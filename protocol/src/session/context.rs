@@ -295,6 +295,11 @@ impl Context {
         keys.sort_by_cached_key(|key| self.rank(key, topic));
     }
 
+    /// Whether voters download an update from those that it was pushed to, and not from its author.
+    pub fn voters_forward(&self) -> bool {
+        self.charter.features.forwarding || self.state.control.has_fast_voters()
+    }
+
     /// The other voters that can be reached, in the order of their ranks.
     pub fn shuffled_voters(&self, topic: &Hash) -> Vec<PeerKey> {
         let mut voters = self.other_voters();

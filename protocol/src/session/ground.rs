@@ -47,22 +47,25 @@ impl Ground<'_> {
         const SWARM: u64 = 3;
         let values = self.charter.lengths[usize::from(slot.stream)];
         match self.charter.result_bytes(slot.stream) {
-            (_, 0) => selected.saturating_sub(1) as u64,
-            (_, result) => {
+            0 => selected.saturating_sub(1) as u64,
+            result => {
                 let contribution = self.charter.manifest.method.usual_bytes(values).max(1);
                 self.state.control.seats.len() as u64 + (SWARM * result).div_ceil(contribution)
             }
         }
     }
 
-    /// How many times as long as usual a contribution to a slot may be: a member's first may have another encoding.
+    /// How many times as long as usual a contribution to a slot may be: a member's first, and those of fast rounds, may have
+    /// another encoding.
     pub(super) fn longest(&self, slot: Slot, selected: &[PeerKey]) -> u64 {
         let is_new = |member: &Member| member.counted == 0 && selected.binary_search(&member.key).is_ok();
-        if !self.state.control.members.iter().any(is_new) {
-            return 1;
-        }
         let (method, values) =
             (&self.charter.manifest.method, self.charter.lengths[usize::from(slot.stream)]);
-        method.blob_bytes(values).div_ceil(method.usual_bytes(values).max(1))
+        let longest = match self.charter.fast_slot(&self.state.control, slot.stream) {
+            Some(fast) => fast.update.encoded_len(values),
+            None if self.state.control.members.iter().any(is_new) => method.blob_bytes(values),
+            None => return 1,
+        };
+        longest.div_ceil(method.usual_bytes(values).max(1))
     }
 }

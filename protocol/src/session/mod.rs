@@ -214,6 +214,7 @@ impl Session {
                 self.follow.blob_failed(&self.cx, root);
             }
             Input::Pushed { root, to } => {
+                self.participation.measuring.pushed(now, &mut self.cx, root, &to);
                 let ready =
                     self.contribute.outgoing.pushed(now, &mut self.cx, self.restart.readiness(), root, to);
                 self.announce_own(now, ready);
@@ -374,7 +375,7 @@ impl Session {
             Message::Leave(leave) => decide.pending.leave_received(cx, leave),
             Message::Stand(statement) => decide.pending.stand_received(cx, statement),
             Message::Declare(statement) => decide.pending.declaration_received(cx, statement),
-            Message::Change(request) => decide.pending.changes.received(cx, vec![request]),
+            Message::Change(request) => decide.pending.change_received(cx, request),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),

@@ -140,6 +140,7 @@ impl Session {
     pub fn priorities(&self) -> Priorities {
         self.collect
             .priorities(&self.cx, self.contribute.outgoing.blobs().chain(self.follow.awaited_pieces()))
+            .after(self.participation.measuring.urgent_blob())
     }
 
     /// Reports the size and bound of every collection. This is cheap, since it only reads lengths.

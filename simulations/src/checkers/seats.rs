@@ -16,6 +16,8 @@ const EARNED: u32 = 64;
 const RECENT: u32 = 58;
 /// The same for a session with quick seats, while fewer than four voters are there.
 const QUICK: u32 = 2;
+/// The same for a candidate that takes the seat of a voter with at most half of its bandwidth.
+const STEADY: u32 = 4;
 
 /// The voters and their attendance.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub struct Seats {
     session: Hash,
     committee: Committee,
     has_quick_seats: bool,
+    most: usize,
     /// The owner, if it resets the voters and the seats fall back to it.
     owner: Option<PeerKey>,
     /// By voter: the proposers of the latest consecutive blocks that did not hear from it.
@@ -39,6 +42,7 @@ impl Seats {
             committee,
             owner,
             has_quick_seats: charter.features.quick_seats,
+            most: charter.features.seats,
             missed: BTreeMap::new(),
         }
     }
@@ -79,9 +83,15 @@ impl Seats {
         if after == self.owner.as_slice() && gone.iter().any(|key| self.may_go(before, block, key).is_ok()) {
             return Ok(after);
         }
+        if let ([slow], [fast]) = (&gone[..], &came[..])
+            && (1..=uplink(before, block, fast) / 2).contains(&uplink(before, block, slow))
+            && self.may_go(before, block, slow).is_err()
+        {
+            return may_come(before, block, fast, Some(STEADY)).map(|()| after);
+        }
         gone.iter().try_for_each(|key| self.may_go(before, block, key))?;
         let is_urgent = self.has_quick_seats && before.seats.len() - gone.len() < 4;
-        came.iter().try_for_each(|key| may_come(before, block, key, is_urgent))?;
+        came.iter().try_for_each(|key| may_come(before, block, key, is_urgent.then_some(QUICK)))?;
         let grown = came.len().saturating_sub(gone.len());
         match (before.seats.len(), after.len()) {
             (_, 0) => Err("the committee is empty".into()),
@@ -89,7 +99,7 @@ impl Seats {
             (1..4, n) | (n, 1..4) if n != before.seats.len() => {
                 Err(format!("the committee changed to {n} seats"))
             }
-            (_, 17..) => Err("more than 16 seats".into()),
+            (was, is) if is > was.max(self.most) => Err(format!("more than {} seats", self.most)),
             _ if grown > 1 => Err(format!("the committee grew by {grown} seats in one block")),
             _ => Ok(after),
         }
@@ -136,14 +146,30 @@ impl Seats {
     }
 }
 
-fn may_come(before: &ControlPage, block: &Block, key: &PeerKey, is_urgent: bool) -> Result<(), String> {
+/// The bandwidth that a member has declared, up to and including this block.
+fn uplink(before: &ControlPage, block: &Block, key: &PeerKey) -> u64 {
+    let declared = block.items.iter().find_map(|item| match item {
+        Item::Change(request)
+            if request.by == *key
+                && let Change::Uplink(rate) = request.content.change =>
+        {
+            Some(rate)
+        }
+        _ => None,
+    });
+    declared.unwrap_or(before.uplink(key))
+}
+
+/// Whether a member may take a seat. For some seats, `enough` counted slots will do.
+fn may_come(before: &ControlPage, block: &Block, key: &PeerKey, enough: Option<u32>) -> Result<(), String> {
     let member =
         before.member(key).ok_or_else(|| format!("{} has a seat but is not a member", key.short()))?;
     // The block itself may count it once more and declare its candidacy.
     let says = |item: &Item| matches!(item, Item::Stand(word) if word.by == *key && word.content.stands);
     let stands = member.stands || block.items.iter().any(says);
     let recent = member.recent.count_ones();
-    let earned = member.counted + 1 >= EARNED && recent + 1 >= RECENT || is_urgent && recent + 1 >= QUICK;
+    let earned = member.counted + 1 >= EARNED && recent + 1 >= RECENT
+        || enough.is_some_and(|slots| recent + 1 >= slots);
     if stands && earned && !before.convicted.contains(key) {
         return Ok(());
     }

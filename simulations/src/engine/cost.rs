@@ -60,9 +60,10 @@ impl LossCurve {
 pub struct Nominal {
     /// Contributions and pages, which have lengths of their own kind.
     known: BTreeMap<u64, u64>,
-    /// The length of a piece of each stream's results, and of the pieces that were made so far.
-    piece_lengths: Vec<u64>,
-    pieces: BTreeMap<Hash, u64>,
+    /// The length of a piece of a result, by its stream and its stand-in's length.
+    piece_lengths: BTreeMap<(u16, u64), u64>,
+    /// The stream of each piece that was made so far.
+    pieces: BTreeMap<Hash, u16>,
     parameters: u64,
     stand_in: u64,
 }
@@ -75,19 +76,20 @@ impl Nominal {
         let stand_in = charter.lengths.iter().map(|length| *length as u64).sum::<u64>().max(1);
         let mut nominal = Nominal {
             known: BTreeMap::new(),
-            piece_lengths: Vec::new(),
+            piece_lengths: BTreeMap::new(),
             pieces: BTreeMap::new(),
             parameters,
             stand_in,
         };
-        let method = &charter.manifest.method;
-        for length in &charter.lengths {
-            let values = nominal.scaled(*length as u64);
-            nominal.piece_lengths.extend(
-                charter.manifest.combine.encoding().map(|encoding| encoding.piece_bytes(values as usize)),
-            );
-            nominal.known.insert(4 * *length as u64, 4 * values);
-            nominal.known.insert(method.usual_bytes(*length), method.usual_bytes(values as usize));
+        for manifest in charter.manifest.with_fast_rounds().iter().chain([&charter.manifest]) {
+            for (stream, length) in (0..).zip(&charter.lengths) {
+                let (method, values) = (&manifest.method, nominal.scaled(*length as u64));
+                nominal.piece_lengths.extend(manifest.combine.encoding().map(|encoding| {
+                    ((stream, encoding.piece_bytes(*length)), encoding.piece_bytes(values as usize))
+                }));
+                nominal.known.insert(4 * *length as u64, 4 * values);
+                nominal.known.insert(method.usual_bytes(*length), method.usual_bytes(values as usize));
+            }
         }
         nominal
     }
@@ -100,12 +102,13 @@ impl Nominal {
 
     /// Remembers the pieces of a result, whose stand-ins may be as long as another kind of blob.
     pub(crate) fn note_pieces(&mut self, stream: u16, roots: Vec<Hash>) {
-        self.pieces.extend(roots.into_iter().map(|root| (root, self.piece_lengths[usize::from(stream)])));
+        self.pieces.extend(roots.into_iter().map(|root| (root, stream)));
     }
 
     /// The nominal length of a blob.
     pub(crate) fn length_of(&self, root: &Hash, length: u64) -> u64 {
-        self.pieces.get(root).copied().unwrap_or_else(|| self.length(length))
+        let piece = self.pieces.get(root).and_then(|stream| self.piece_lengths.get(&(*stream, length)));
+        piece.copied().unwrap_or_else(|| self.length(length))
     }
 
     /// The rate at which the stand-in's bytes take as long as the nominal ones at this rate.

@@ -1,9 +1,8 @@
 //! Builds a scenario's manifest: the presets of its model and method, its overrides, and then its `[session]` table.
 
-use driftless_presets::crowd::Worth;
 use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for, method_for, rules_for};
 use driftless_presets::presets::Overrides;
-use driftless_presets::settings::{self, ExpectedPeers, Requested, Start};
+use driftless_presets::settings::{self, ExpectedPeers, Requested, Settings, Start};
 use driftless_presets::sizing::Open;
 use driftless_presets::{TermsError, step_size, tuning};
 use driftless_protocol::agreed::committee::Committee;
@@ -17,12 +16,12 @@ use super::{Scenario, ScenarioError, wrong};
 use crate::setup::{Lie, Setup};
 
 /// What was chosen for a scenario.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Chosen {
     /// The method's name, if it is chosen by name.
     pub name: Option<MethodName>,
-    /// The planner's estimate, if it chose the settings for a crowd.
-    pub worth: Option<Worth>,
+    /// The planner's settings, if it chose them.
+    pub settings: Option<Settings>,
 }
 
 /// What the manifests of all methods have in common.
@@ -63,7 +62,7 @@ impl Scenario {
         let mut timed =
             Setup { peers: self.with_step_times(setup, &base, batch), manifest: base, ..setup.clone() };
         self.fit_budget(&mut timed);
-        let named = |name| Ok((draft.manifest(name)?, Chosen { name, worth: None }));
+        let named = |name| Ok((draft.manifest(name)?, Chosen { name, settings: None }));
         let (manifest, chosen) = match self.method_choice()? {
             None => named(None),
             Some(MethodChoice::Named(name)) => named(Some(name)),
@@ -212,6 +211,9 @@ impl<'a> Draft<'a> {
         requested.open =
             Open { method: is_free, period: is_free, aggregation: !session.contains_key("combine") };
         (requested.rules, requested.has_pacing) = (self.requested_rules(), session.contains_key("pacing"));
+        let seats =
+            session.get("extensions").and_then(|table| table.get("seats")?.as_integer()?.try_into().ok());
+        requested.seats = seats;
         requested.has_overheads = scenario.real_costs || scenario.forecast == Some(false);
         let name = Some(requested.method(&self.preset.model, self.is_private()));
         // This refuses invalid settings, which the planner must not see.
@@ -232,8 +234,9 @@ impl<'a> Draft<'a> {
             draft.set_owner(Some(founder));
         }
         let settings = settings::decide(draft, &requested);
-        let chosen = Chosen { name: Some(settings.method), worth: settings.worth };
-        Ok((self.finished(Manifest { model: self.base.model, ..settings.manifest }, chosen.name)?, chosen))
+        let (name, manifest) =
+            (Some(settings.method), Manifest { model: self.base.model, ..settings.manifest.clone() });
+        Ok((self.finished(manifest, name)?, Chosen { name, settings: Some(settings) }))
     }
 
     /// The manifest with a method's preset and the scenario's overrides.

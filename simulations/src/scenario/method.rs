@@ -69,8 +69,15 @@ pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
         (false, false) => Role::Follower,
     };
     let with_role = |role: Role| setup.peers.iter().filter(move |peer| role_of(peer) == role);
+    let has_spare_candidates = setup.elected && with_role(Role::Voter).count() > 4;
     let slowest = |role: Role, limit: fn(&PeerSetup) -> Option<u64>| {
-        with_role(role).filter_map(limit).min().map_or(Rate::UNLIMITED, Rate::bytes_per_second)
+        // Where there are more candidates than the fewest seats, any of them may be left without one.
+        let unseated = with_role(Role::Voter).filter(|_| role == Role::Contributor && has_spare_candidates);
+        with_role(role)
+            .chain(unseated)
+            .filter_map(limit)
+            .min()
+            .map_or(Rate::UNLIMITED, Rate::bytes_per_second)
     };
     let speeds: Vec<_> = setup
         .peers

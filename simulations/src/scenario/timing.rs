@@ -151,6 +151,10 @@ impl Scenario {
         let shortened = ShortenedPeriod::of(&setup.manifest, *median).filter(|_| !self.allow_short_periods);
         let Some(shortened) = shortened else { return Ok(()) };
         if self.sets("deadline", "maximum") {
+            // Timed rounds keep within the deadline by themselves, whatever period the planner expects.
+            if setup.manifest.features().timed_rounds.is_some() {
+                return Ok(());
+            }
             let reason = format!(
                 "{shortened}. Raise or remove it, shorten the period, or set `allow-short-periods = true`"
             );

@@ -77,7 +77,8 @@ impl Updates {
     ) -> Result<Vec<u8>, CodecError> {
         let (method, values) = (&charter.manifest.method, charter.lengths[update.fragment]);
         // A member's first update may have another codec.
-        let mut codecs = [method.codec(), method.codec_after(0)].into_iter().flatten();
+        let fast = charter.features.fast_rounds.map(|fast| fast.update);
+        let mut codecs = [method.codec(), method.codec_after(0), fast].into_iter().flatten();
         let Some(codec) = codecs.find(|codec| codec.encoded_len(values) == update.bytes.len() as u64) else {
             return Ok(update.bytes);
         };

@@ -22,6 +22,7 @@ mod elections;
 mod encoded_mean; // voters aggregate, and a swarm spreads the result
 mod endings; // stop_at
 mod engines; // losses that are not finite, the product's engine
+mod fast_voters; // measured links, and the seats that they win
 mod federated; // FedCompass: no slots, a coordinator
 mod full_disks; // and drivers that wait for space
 mod honest_work; // no step is contributed twice

@@ -15,7 +15,7 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
         BENCHMARKS,
         &["**At a real speed**, {peers} processes", "Their steps trained {speed} tokens a second", "s, and are worth {worth}. "],
     ),
-    ("rounds set by steps, {peers} peers are worth {worth} (", BENCHMARKS, &["| | {peers} | {worth} | "]),
+    ("negligible latency, {peers} peers are worth {worth} (", BENCHMARKS, &["| | {peers} | {worth} | "]),
     ("a small GPT with {peers} local processes", "reference/commands.md", &["peer processes; the first 16 vote [default: {peers};"]),
     ("The first build takes {least} to {most} CPU minutes", BENCHMARKS, &["`cargo build --release` | {least} to {most} CPU minutes"]),
     (
@@ -47,6 +47,11 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     ),
     ("A round counts at most {peers} contributors", "organizers/large-sessions.md", &["A slot counts at most {peers} contributors"]),
     ("and beyond {peers} they add little", BENCHMARKS, &["Beyond {peers} peers, further ones add little"]),
+    (
+        "With large models, {peers} home GPUs are [estimated](docs/organizers/large-sessions.md#where-a-crowd-pays) to be worth {least} to {most}. ",
+        "organizers/large-sessions.md",
+        &["| 4 GPUs | 16 | {peers} |", "7.0 (10.3) | {least}, with", "7.8 (10.4) | {most}, with"],
+    ),
     (
         "The largest sessions had {simulated} contributors in the simulator, and {real} as real processes",
         BENCHMARKS,

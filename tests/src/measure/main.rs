@@ -8,6 +8,7 @@
 mod bytes;
 mod cluster;
 mod crowd;
+mod fast_lines;
 mod limits;
 mod links;
 mod machines;
@@ -32,6 +33,7 @@ enum Measurement {
     Limits(limits::Arguments),
     Links(links::Arguments),
     Crowd(crowd::Arguments),
+    FastLines(fast_lines::Arguments),
     Throttled(throttled::Arguments),
     Machines(machines::Arguments),
     Bytes(bytes::Arguments),
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
         Measurement::Limits(arguments) => limits::run(arguments),
         Measurement::Links(arguments) => links::run(arguments),
         Measurement::Crowd(arguments) => crowd::run(arguments),
+        Measurement::FastLines(arguments) => fast_lines::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Machines(arguments) => machines::run(arguments),
         Measurement::Bytes(arguments) => bytes::run(arguments),

@@ -106,6 +106,9 @@ impl Parent {
                 .note("note: unlike its parent, this session needs an invitation; --open lets anybody join");
         }
         let mut inherited = successor::as_changed(&parent)?;
+        let mut extensions = inherited.extensions();
+        extensions.seats = request.seats.or(extensions.seats);
+        inherited.set_extensions(extensions);
         // An end that nobody asked for follows the schedule.
         let is_default = self.folder.stays_online() && parent.state.control.changed_end().is_none();
         inherited.stop_at.take_if(|_| is_default || request.is_forever);

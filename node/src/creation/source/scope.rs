@@ -1,10 +1,11 @@
 //! Which sessions can use an option.
 
+use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Data;
 use driftless_protocol::method::MethodName;
 
 use super::Source;
-use crate::creation::request::Request;
+use crate::creation::request::{Request, Voters};
 
 /// What an option sets, which only some sources leave open.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +29,7 @@ pub(crate) enum Scope {
     Method,
     SecureAggregation,
     Planner,
+    Seats,
     Seed,
     Rules,
 }
@@ -109,6 +111,15 @@ impl Scope {
                     _ => request.overrides.method == Some(MethodName::FedCompass),
                 };
                 (has_flags && !is_asynchronous, "without --manifest and fedcompass")
+            }
+            Scope::Seats => {
+                let is_elected = match (&request.voters, source) {
+                    (Some(voters), _) => *voters == Voters::Elected,
+                    (None, Parent(parent)) => matches!(parent.manifest.committee, Committee::Elected { .. }),
+                    (None, _) => true,
+                };
+                let applies = is_elected && request.has_newest_rules() && Scope::Planner.of(request).0;
+                (applies, "to elected voters, without --manifest, --rules and fedcompass")
             }
             Scope::Seed => {
                 (!matches!(source, Parent(_)) && !file_has("seed"), "to a session that has no seed yet")

@@ -234,14 +234,19 @@ pub(crate) fn create_under(
     }
     let mut extensions = manifest.extensions();
     extensions.forwarding &= manifest.combine.encoding().is_some();
+    let has_extensions = rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
+    extensions.fast_voters &= has_extensions && manifest.may_have_fast_voters();
+    extensions.seats.take_if(|_| !has_extensions || !matches!(manifest.committee, Committee::Elected { .. }));
+    let has_same_rounds = manifest.method == inherited.method && manifest.combine == inherited.combine;
+    extensions.fast_rounds.take_if(|_| !extensions.fast_voters || !has_same_rounds);
     extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
     // A learning rate that is given applies as it is.
     extensions.rate_scaling.take_if(|_| options.overrides.learning_rate.is_some());
     extensions.tuned_for.take_if(|_| options.overrides.learning_rate.is_some());
     // The parent has begun already.
     extensions.min_members = 0;
-    extensions.full_work &= rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
-    if rules.is_some_and(|rules| rules < EXTENSIBLE_RULES) {
+    extensions.full_work &= has_extensions;
+    if !has_extensions {
         (extensions.max_site_weight, extensions.epoch_samples) = (None, None);
     }
     let has_steps = options.overrides.period.is_some() || options.pacing.is_some();

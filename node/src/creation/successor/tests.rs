@@ -126,7 +126,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
     before.clip = clip_for(&before.committee, before.admission, &before.method);
     let inherited = serde_json::json!({
         "nonce": Hash::of(b"nonce"), "repeatable": true, "cooldown": 0.5, "beta1": 0.5, "beta2": 0.75, "rate_scaling": 3,
-        "full_work": true, "tuned_for": 4, "max_site_weight": 9, "hub_datasets": ["hf://datasets/a/b@c"],
+        "full_work": true, "tuned_for": 4, "max_site_weight": 9, "muon_momentum": 0.5, "reserves": true, "hub_datasets": ["hf://datasets/a/b@c"],
     });
     before.set_extensions(serde_json::from_value(inherited.clone()).unwrap());
     let same_access =
@@ -138,8 +138,18 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
 
     // The creator owns the new session, which waits for nobody.
     let own = ["owner", "recovery", "min_members"];
-    // These need another model, dataset or method than this session's, and are copied with them.
-    let unused = ["outer_gain", "class_shares", "statistics", "forwarding", "timed_rounds", "epoch_samples"];
+    // These need another model, dataset, committee or method than this session's, and are copied with them.
+    let unused = [
+        "outer_gain",
+        "class_shares",
+        "statistics",
+        "forwarding",
+        "timed_rounds",
+        "epoch_samples",
+        "seats",
+        "fast_voters",
+        "fast_rounds",
+    ];
     for (field, value) in serde_json::json!(after.extensions()).as_object().unwrap() {
         let is_exempt = own.iter().chain(&unused).any(|name| name == field);
         assert!(

@@ -57,10 +57,15 @@ impl Members {
     pub fn new(charter: &Charter, state: &State, head: Hash, admissions: Option<Arc<Admissions>>) -> Members {
         let method = &charter.manifest.method;
         // A method may use one blob length for a member's first contribution and another for later ones.
-        let codecs =
-            [method.codec(), method.codec_after(0), charter.manifest.exact_codec(charter.lengths.len() - 1)]
-                .into_iter()
-                .flatten();
+        let fast = charter.features.fast_rounds.map(|fast| fast.update);
+        let codecs = [
+            method.codec(),
+            method.codec_after(0),
+            fast,
+            charter.manifest.exact_codec(charter.lengths.len() - 1),
+        ]
+        .into_iter()
+        .flatten();
         let lengths = charter.lengths.iter();
         let lengths = lengths.flat_map(|values| codecs.clone().map(|codec| codec.encoded_len(*values)));
         let lengths = lengths.collect();

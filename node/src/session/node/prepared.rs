@@ -80,6 +80,7 @@ pub(super) struct SessionSeed {
 
 impl SessionSeed {
     pub fn make(self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
+        let download_limit = options.caps.down;
         let options = Options {
             contribute: options.contribute,
             // A candidate must be dialable, which is known only once a peer has dialled it.
@@ -102,6 +103,7 @@ impl SessionSeed {
             has_trainer,
         );
         session.seed_round_keys(self.entropy);
+        session.limit_downloads(download_limit);
         if self.keeps_serving {
             session.keep_serving();
         }

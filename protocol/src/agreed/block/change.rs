@@ -31,6 +31,9 @@ pub enum Change {
     Owner(PeerKey),
     /// The model returns to an earlier state.
     Rollback(Rollback),
+    /// The signer's upload bandwidth is this many bytes per second. Unlike the others, this is a statement of any member.
+    #[doc(hidden)]
+    Uplink(u64),
 }
 
 /// An earlier certified state, and the blob that has its parameters.
@@ -81,9 +84,12 @@ impl Block {
     }
 }
 
-/// The signed changes among these items.
+/// The owner's signed changes among these items.
 pub(crate) fn change_requests(items: &[Item]) -> impl Iterator<Item = &Signed<ChangeRequest>> {
-    items.iter().filter_map(|item| if let Item::Change(request) = item { Some(request) } else { None })
+    items.iter().filter_map(|item| match item {
+        Item::Change(request) if request.content.uplink().is_none() => Some(request),
+        _ => None,
+    })
 }
 
 /// A change as the owner signs it.
@@ -95,6 +101,13 @@ pub struct ChangeRequest {
     pub height: Height,
     /// The change.
     pub change: Change,
+}
+
+impl ChangeRequest {
+    /// The bandwidth that it declares, if it is a member's statement and not the owner's.
+    pub(crate) fn uplink(&self) -> Option<u64> {
+        if let Change::Uplink(rate) = self.change { Some(rate) } else { None }
+    }
 }
 
 impl fmt::Display for Change {
@@ -111,6 +124,7 @@ impl fmt::Display for Change {
             Change::Unban(key) => write!(f, "the ban of {} is lifted", key.short()),
             Change::Owner(key) => write!(f, "{} is the session's owner", key.short()),
             Change::Rollback(rollback) => write!(f, "the model is rolled back to height {}", rollback.height),
+            Change::Uplink(rate) => write!(f, "a member uploads {rate} bytes per second"),
         }
     }
 }

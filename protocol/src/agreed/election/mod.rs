@@ -2,7 +2,8 @@
 //! certified state.
 //!
 //! A session starts with its creator as the only voter, has 4 seats as soon as 3 candidates qualify, and
-//! then grows to 16 by one seat per block. Seats are not rotated, so newcomers cannot displace voters. A
+//! then grows to its limit by one seat per block. Seats are not rotated, so newcomers cannot displace voters, except
+//! by a much faster link in a session with the feature `fast_voters`. A
 //! seat becomes free when its holder leaves, is banned or is silent; it is then refilled in the same
 //! block or removed. With 4 seats or fewer it is not removed and still counts towards the quorum, since
 //! a silent holder may come back. One more absence would then stop the session, so with the feature `recovery` the owner
@@ -29,6 +30,10 @@ pub(crate) const QUICK_SLOTS: u32 = 2;
 const CANDIDATE_RECENT: u32 = 58;
 /// The seats fall back to the owner once a voter has missed this many blocks. One that only lags is back sooner.
 const FALLBACK_MISSES: u16 = 16;
+/// A candidate takes a voter's seat if its link is this many times as fast, which noisy measurements of equal links are not, ...
+const FASTER: u64 = 2;
+/// ... and if it was counted in this many slots in a row.
+const STEADY_SLOTS: u32 = 4;
 
 /// Records the voters that the proposer on seat `author` heard from.
 pub(crate) fn call_roll(control: &mut ControlPage, author: usize, present: &[u8]) {
@@ -75,8 +80,25 @@ pub(crate) fn elect(charter: &Charter, control: &mut ControlPage, items: &[Item]
     if has_recovery && !ends_round && control.seats.len() == 1 && !control.attendance[0].vacant {
         return false;
     }
-    let have_turned = turn_seats(control, has_quick_seats);
+    let have_turned = turn_seats(control, has_quick_seats, charter.features.seats)
+        || ends_round && charter.features.fast_voters && seat_faster(control);
     charter.owner(control).is_some_and(|owner| has_recovery && fall_back(control, owner)) || have_turned
+}
+
+/// Gives the seat of the voter with the slowest link to a much faster candidate. Returns whether it did. A quorum must not depend
+/// on the newcomer, so all other voters have to be present.
+fn seat_faster(control: &mut ControlPage) -> bool {
+    let rates = control.seats.iter().map(|key| control.uplink(key)).zip(0..);
+    let Some((slowest, seat)) = rates.filter(|(rate, _)| *rate > 0).min() else { return false };
+    let is_present = |(other, attendance): (usize, &Attendance)| {
+        other == seat || attendance.missed == 0 && !attendance.vacant
+    };
+    if control.seats.len() < FEWEST || !control.attendance.iter().enumerate().all(is_present) {
+        return false;
+    }
+    let best = ranked(control, Some(STEADY_SLOTS)).into_iter().next();
+    let best = best.filter(|key| control.uplink(key) / FASTER >= slowest);
+    best.inspect(|key| replace(control, seat, *key)).is_some()
 }
 
 /// Makes the owner the sole voter if it is present, and a seat that no candidate could take is not. Returns whether it did.
@@ -90,13 +112,13 @@ fn fall_back(control: &mut ControlPage, owner: PeerKey) -> bool {
     is_present && is_short
 }
 
-/// Free seats are refilled or removed, then the committee grows. Returns whether the seats changed.
-fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
+/// Free seats are refilled or removed, then the committee grows towards `most` seats. Returns whether the seats changed.
+fn turn_seats(control: &mut ControlPage, has_quick_seats: bool, most: usize) -> bool {
     let before = control.seats.clone();
     let is_filled =
         |seat: usize| !control.attendance[seat].vacant && silent_seats(control).all(|other| other != seat);
     let is_short = || (0..before.len()).filter(|seat| is_filled(*seat)).count() < FEWEST;
-    let mut candidates = ranked(control, has_quick_seats && is_short()).into_iter();
+    let mut candidates = ranked(control, (has_quick_seats && is_short()).then_some(QUICK_SLOTS)).into_iter();
     let mut free: Vec<usize> = silent_seats(control).collect();
     for seat in &free {
         stands_no_more(control, *seat);
@@ -105,7 +127,7 @@ fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
     free.sort_unstable();
     free.dedup();
     if free.is_empty() {
-        grow(control, &candidates.collect::<Vec<_>>());
+        grow(control, &candidates.collect::<Vec<_>>(), most);
         return control.seats != before;
     }
     let unfilled: Vec<usize> = free
@@ -124,14 +146,15 @@ fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
     control.seats != before
 }
 
-/// Those who may take a seat, best first: ranked by counted slots, then by key.
+/// Those who may take a seat, best first: ranked by their declared bandwidth, then by counted slots, then by key.
 pub(crate) fn candidates(control: &ControlPage) -> Vec<PeerKey> {
-    ranked(control, false)
+    ranked(control, None)
 }
 
-fn ranked(control: &ControlPage, is_urgent: bool) -> Vec<PeerKey> {
+/// The candidates, with those who were only counted in their last `in_a_row` slots.
+fn ranked(control: &ControlPage, in_a_row: Option<u32>) -> Vec<PeerKey> {
     let earned = |member: &Member| {
-        is_urgent && member.recent.trailing_ones() >= QUICK_SLOTS
+        in_a_row.is_some_and(|slots| member.recent.trailing_ones() >= slots)
             || member.counted >= CANDIDATE_SLOTS
                 && member.recent & 1 == 1
                 && member.recent.count_ones() >= CANDIDATE_RECENT
@@ -141,14 +164,15 @@ fn ranked(control: &ControlPage, is_urgent: bool) -> Vec<PeerKey> {
         member.stands && earned && !control.seats.contains(&member.key)
     };
     let mut qualified: Vec<&Member> = control.members.iter().filter(qualifies).collect();
-    qualified.sort_by_key(|member| (Reverse(member.counted), member.key));
+    qualified
+        .sort_by_cached_key(|member| (Reverse((control.uplink(&member.key), member.counted)), member.key));
     qualified.into_iter().map(|member| member.key).collect()
 }
 
-fn grow(control: &mut ControlPage, candidates: &[PeerKey]) {
+fn grow(control: &mut ControlPage, candidates: &[PeerKey], most: usize) {
     let wanted = match control.seats.len() {
         seats if seats < FEWEST => FEWEST - seats,
-        seats => usize::from(seats < MAX_SEATS),
+        seats => usize::from(seats < most),
     };
     if candidates.len() >= wanted {
         for key in &candidates[..wanted] {
@@ -158,11 +182,15 @@ fn grow(control: &mut ControlPage, candidates: &[PeerKey]) {
     }
 }
 
-/// A voter that lost its seat through silence must declare its candidacy again. Otherwise its old counts
+/// A voter that lost its seat through silence must declare its candidacy and its bandwidth again. Otherwise its old counts
 /// would win it the next seat.
 fn stands_no_more(control: &mut ControlPage, seat: usize) {
-    if let Some(index) = control.index_of(&control.seats[seat]) {
+    let key = control.seats[seat];
+    if let Some(index) = control.index_of(&key) {
         control.members[index].stands = false;
+    }
+    if control.uplink(&key) > 0 {
+        control.set_uplink(key, 0);
     }
 }
 

@@ -45,10 +45,10 @@ fn absent(control: &mut ControlPage, gone: &[u8], blocks: usize, proposers: usiz
 #[test]
 fn a_committee_of_one_grows_to_four_in_one_block_and_to_sixteen_one_by_one() {
     let mut control = page(1, 3);
-    assert!(!turn_seats(&mut control, false), "two candidates are not three");
+    assert!(!turn_seats(&mut control, false, MAX_SEATS), "two candidates are not three");
     let mut control = page(1, 30);
     let mut sizes = Vec::new();
-    while turn_seats(&mut control, false) {
+    while turn_seats(&mut control, false, MAX_SEATS) {
         sizes.push(control.seats.len());
     }
     assert_eq!(sizes, (4..=16).collect::<Vec<_>>());
@@ -97,10 +97,10 @@ fn silence_takes_as_many_blocks_as_seats_and_one_proposer_more_than_may_lie() {
 fn a_silent_seat_is_refilled_in_the_same_block() {
     let mut control = page(4, 6);
     absent(&mut control, &[2], 4, 3);
-    assert!(turn_seats(&mut control, false));
+    assert!(turn_seats(&mut control, false, MAX_SEATS));
     assert_eq!(seats(&control), [1, 6, 3, 4]);
     assert!(!member(&mut control, 2).stands, "it has to stand again");
-    assert!(turn_seats(&mut control, false), "and the next candidate is one more");
+    assert!(turn_seats(&mut control, false, MAX_SEATS), "and the next candidate is one more");
     assert_eq!(seats(&control), [1, 6, 3, 4, 5]);
 }
 
@@ -108,13 +108,13 @@ fn a_silent_seat_is_refilled_in_the_same_block() {
 fn without_candidates_a_seat_goes_but_never_below_four() {
     let mut control = page(16, 16);
     absent(&mut control, &[3, 5, 9, 11, 16], 16, 11);
-    assert!(turn_seats(&mut control, false));
+    assert!(turn_seats(&mut control, false, MAX_SEATS));
     assert_eq!(seats(&control), [1, 2, 4, 6, 7, 8, 10, 12, 13, 14, 15]);
     let mut control = page(5, 5);
     absent(&mut control, &[2, 4], 5, 3);
-    assert!(turn_seats(&mut control, false));
+    assert!(turn_seats(&mut control, false, MAX_SEATS));
     assert_eq!(seats(&control), [1, 2, 3, 5]);
-    assert!(!turn_seats(&mut control, false), "the other one stays, and counts");
+    assert!(!turn_seats(&mut control, false, MAX_SEATS), "the other one stays, and counts");
     absent(&mut control, &[], 1, 1);
     assert_eq!(silent_seats(&control).count(), 0, "and may come back");
 }
@@ -137,13 +137,13 @@ fn what_proposers_saw_stays_theirs_when_seats_go() {
 fn who_leaves_is_replaced_and_who_returns_in_time_sits_again() {
     let mut control = page(4, 4);
     vacate(&mut control, &key(3));
-    assert!(!turn_seats(&mut control, false), "there is nobody: the seat stays, and counts");
+    assert!(!turn_seats(&mut control, false, MAX_SEATS), "there is nobody: the seat stays, and counts");
     assert_eq!((control.seat_of(&key(3)), control.seats.len()), (None, 4));
     seat_again(&mut control, &key(3));
     assert_eq!(control.seat_of(&key(3)), Some(2));
     let mut control = page(4, 5);
     vacate(&mut control, &key(3));
-    assert!(turn_seats(&mut control, false));
+    assert!(turn_seats(&mut control, false, MAX_SEATS));
     assert_eq!(seats(&control), [1, 2, 5, 4]);
 }
 
@@ -151,10 +151,46 @@ fn who_leaves_is_replaced_and_who_returns_in_time_sits_again() {
 fn quick_seats_are_the_first_four_and_take_two_slots_in_a_row() {
     let mut control = page(1, 6);
     control.members.iter_mut().for_each(|member| (member.counted, member.recent) = (2, 0b101));
-    assert!(!turn_seats(&mut control, true));
+    assert!(!turn_seats(&mut control, true, MAX_SEATS));
     control.members.iter_mut().for_each(|member| member.recent = 0b11);
-    assert!(!turn_seats(&mut control, false));
-    assert!(turn_seats(&mut control, true));
-    assert!(!turn_seats(&mut control, true), "the fifth seat takes 64 slots");
+    assert!(!turn_seats(&mut control, false, MAX_SEATS));
+    assert!(turn_seats(&mut control, true, MAX_SEATS));
+    assert!(!turn_seats(&mut control, true, MAX_SEATS), "the fifth seat takes 64 slots");
     assert_eq!(control.seats.len(), 4);
+}
+
+#[test]
+fn a_committee_stops_growing_at_its_number_of_seats() {
+    let mut control = page(1, 30);
+    while turn_seats(&mut control, false, 7) {}
+    assert_eq!(control.seats.len(), 7);
+}
+
+#[test]
+fn only_a_steady_candidate_with_twice_the_bandwidth_takes_the_slowest_seat() {
+    let mut control = page(4, 8);
+    for (n, rate) in [(1, 30), (2, 20), (3, 25), (5, 39), (6, 500), (7, 1000)] {
+        control.set_uplink(key(n), rate);
+    }
+    (member(&mut control, 6).counted, member(&mut control, 6).recent) = (3, 0b111);
+    member(&mut control, 7).stands = false;
+    assert!(!seat_faster(&mut control), "39 is less than twice 20, and the fourth voter's link is unknown");
+    member(&mut control, 6).recent = 0b1111;
+    absent(&mut control, &[3], 1, 1);
+    assert!(!seat_faster(&mut control), "the quorum would depend on the newcomer");
+    absent(&mut control, &[2], 1, 1);
+    assert!(seat_faster(&mut control));
+    assert_eq!(seats(&control), [1, 6, 3, 4]);
+    assert!(!seat_faster(&mut control));
+}
+
+#[test]
+fn a_silent_voter_loses_its_bandwidth_and_the_fastest_candidate_replaces_it() {
+    let mut control = page(4, 8);
+    for (n, rate) in [(2, 1000), (5, 30), (8, 20)] {
+        control.set_uplink(key(n), rate);
+    }
+    absent(&mut control, &[2], 4, 3);
+    assert!(turn_seats(&mut control, false, 4));
+    assert_eq!((seats(&control), control.uplink(&key(2))), (vec![1, 5, 3, 4], 0));
 }

@@ -11,7 +11,9 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::check::need;
-use super::{Manifest, ManifestError, Origin, Schema};
+use super::{Admission, FastRounds, Manifest, ManifestError, Origin, Schema};
+use crate::agreed::committee::{Committee, MAX_SEATS};
+use crate::agreed::election::FEWEST;
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Span;
@@ -64,6 +66,16 @@ pub struct Extensions {
     pub epoch_samples: Option<u64>,
     /// See [`Features::recovery`](super::Features::recovery).
     pub recovery: bool,
+    /// The most seats of an elected committee, if that is not 16.
+    pub seats: Option<u8>,
+    /// See [`Features::fast_voters`](super::Features::fast_voters).
+    pub fast_voters: bool,
+    /// See [`Features::fast_rounds`](super::Features::fast_rounds).
+    pub fast_rounds: Option<FastRounds>,
+    /// See [`Features::reserves`](super::Features::reserves).
+    pub reserves: bool,
+    /// Muon's momentum, if it is not 0.95.
+    pub muon_momentum: Option<f32>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -125,6 +137,11 @@ impl Extensible for Extensions {
             max_site_weight,
             epoch_samples,
             recovery,
+            seats,
+            fast_voters,
+            fast_rounds,
+            reserves,
+            muon_momentum,
             #[cfg(test)]
             example,
         } = self;
@@ -148,6 +165,11 @@ impl Extensible for Extensions {
             Field { name: "max_site_weight", since: Version(0, 3, 0), value: max_site_weight },
             Field { name: "epoch_samples", since: Version(0, 3, 0), value: epoch_samples },
             Field { name: "recovery", since: Version(0, 3, 0), value: recovery },
+            Field { name: "seats", since: Version(0, 3, 0), value: seats },
+            Field { name: "fast_voters", since: Version(0, 3, 0), value: fast_voters },
+            Field { name: "fast_rounds", since: Version(0, 3, 0), value: fast_rounds },
+            Field { name: "reserves", since: Version(0, 3, 0), value: reserves },
+            Field { name: "muon_momentum", since: Version(0, 3, 0), value: muon_momentum },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -235,6 +257,12 @@ impl Manifest {
         self.statistics_fragment().filter(|(own, _)| *own == fragment).map(|_| Codec::F32)
     }
 
+    /// Whether the extension `fast_voters` applies. It believes what members say about their links, so they must be invited.
+    #[doc(hidden)]
+    pub fn may_have_fast_voters(&self) -> bool {
+        self.combine.encoding().is_some() && self.admission != Admission::Open
+    }
+
     pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
         let Extensions {
             outer_gain,
@@ -251,8 +279,22 @@ impl Manifest {
             min_members,
             max_site_weight,
             epoch_samples,
+            seats,
+            fast_voters,
+            fast_rounds,
+            muon_momentum,
             ..
         } = self.extensions();
+        if let Some(seats) = seats {
+            let is_elected = matches!(self.committee, Committee::Elected { .. });
+            let fits = is_elected && (FEWEST..=MAX_SEATS).contains(&seats.into());
+            need(fits, "extensions.seats", seats, "4 to 16, and omitted unless the voters are elected")?;
+        }
+        let allowed = "omitted, unless the voters encode the mean and members need an invitation";
+        need(!fast_voters || self.may_have_fast_voters(), "extensions.fast_voters", "set", allowed)?;
+        fast_rounds.map_or(Ok(()), |fast| fast.check(self))?;
+        let momentum = muon_momentum.unwrap_or(0.0);
+        need((0.0..=0.999).contains(&momentum), "extensions.muon_momentum", momentum, "0 to 0.999")?;
         need(max_site_weight != Some(0), "extensions.max_site_weight", 0, "at least 1")?;
         need(epoch_samples != Some(0), "extensions.epoch_samples", 0, "at least 1")?;
         if let Some(TimedRounds { time, steps }) = timed_rounds {

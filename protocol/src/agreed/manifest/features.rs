@@ -1,9 +1,10 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
 use super::{
-    Admission, Data, EXTENSIBLE_RULES, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES, TimedRounds,
-    Weight,
+    Admission, Data, EXTENSIBLE_RULES, FastRounds, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES,
+    TimedRounds, Weight,
 };
+use crate::agreed::committee::MAX_SEATS;
 use crate::basics::identity::PeerKey;
 use crate::method::{Combine, Method};
 
@@ -69,6 +70,16 @@ pub struct Features {
     /// The owner can roll back, combine changes and reset the voters, and votes alone while too few others can. States list their
     /// ancestors, and updates are bounded by those of recent rounds.
     pub recovery: bool,
+    /// The number of seats to which an elected committee grows.
+    pub seats: usize,
+    /// Members measure their upload bandwidth, and the fastest candidates get the seats. Voters that are much faster than the
+    /// members forward the updates and serve the results.
+    pub fast_voters: bool,
+    /// The finer codecs and shorter rounds of the slots that open while they do so.
+    pub fast_rounds: Option<FastRounds>,
+    /// TernLoCo's contributors stay selected while they are counted, and further members only take the places of others. In an open
+    /// session they take turns regardless, since a few keys could otherwise keep everybody out.
+    pub reserves: bool,
 }
 
 impl Manifest {
@@ -111,6 +122,10 @@ impl Manifest {
         };
         Features {
             recovery: self.extensions().recovery && owner.is_some(),
+            seats: self.extensions().seats.map_or(MAX_SEATS, usize::from),
+            fast_voters: self.extensions().fast_voters,
+            fast_rounds: self.extensions().fast_rounds,
+            reserves: self.extensions().reserves && self.admission != Admission::Open,
             site_weight,
             full_work,
             full_weights: full_work && !screened,

@@ -25,6 +25,7 @@ mod data;
 mod encoding;
 mod extensions;
 mod external;
+mod fast_rounds;
 mod features;
 mod origin;
 mod preset;
@@ -52,6 +53,8 @@ use crate::model::{Model, ModelError};
 
 #[doc(hidden)]
 pub use extensions::{Extended, Extensions, TimedRounds};
+#[doc(hidden)]
+pub use fast_rounds::FastRounds;
 #[doc(hidden)]
 pub use features::Features;
 pub use origin::{Accompanied, Origin, Parent};
@@ -326,8 +329,8 @@ impl Manifest {
     }
 
     /// The slots whose exchanges may be under way at a time. With an encoded mean, one is uploaded while one is decided and
-    /// one's result spreads, as long as that delays none by more than a quarter of the period. Small updates mostly wait for
-    /// round trips, so all fragments share those.
+    /// one's result spreads. Without `full_work`, that may delay none by more than a quarter of the period. Small updates mostly
+    /// wait for round trips, so all fragments share those.
     pub(crate) fn overlapping_slots(&self) -> usize {
         let has_only_statistics_besides =
             self.method.fragments() == 2 && self.statistics_fragment().is_some();
@@ -335,7 +338,7 @@ impl Manifest {
             return self.method.fragments().into();
         }
         let most = if self.combine.encoding().is_some() { 3 } else { 1 };
-        usize::from(self.method.fragments() / 4).clamp(1, most)
+        usize::from(self.method.fragments() / if self.counts_full_work() { 1 } else { 4 }).clamp(1, most)
     }
 
     /// Whether each of this many `selected` members pushes its update to all others, and announces it at the same time. That halves

@@ -10,6 +10,7 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use super::declarations::Declarations;
+use super::uplinks::Uplink;
 use super::{ControlPage, Federation, More};
 use crate::agreed::block::{Change, ChangeRequest, Height, Roster};
 use crate::basics::identity::{PeerKey, Signed};
@@ -38,6 +39,10 @@ pub struct Extensions {
     pub(super) handovers: Vec<Signed<ChangeRequest>>,
     /// Some earlier heights, ascending, each with the start of its block's hash.
     pub(super) ancestors: Vec<(Height, [u8; 8])>,
+    /// The members' upload bandwidths, ascending by key.
+    pub(super) uplinks: Vec<Uplink>,
+    /// The streams whose open slot has the codecs of fast rounds, ascending.
+    pub(super) fast_streams: Vec<u16>,
 }
 
 impl Extensible for Federation {
@@ -53,6 +58,8 @@ impl Extensible for Federation {
             established,
             handovers,
             ancestors,
+            uplinks,
+            fast_streams,
         } = strict.get_or_insert_default();
         let since = Version(0, 1, 0);
         vec![
@@ -68,6 +75,8 @@ impl Extensible for Federation {
             Field { name: "established", since: Version(0, 2, 0), value: established },
             Field { name: "handovers", since: Version(0, 3, 0), value: handovers },
             Field { name: "ancestors", since: Version(0, 3, 0), value: ancestors },
+            Field { name: "uplinks", since: Version(0, 3, 0), value: uplinks },
+            Field { name: "fast_streams", since: Version(0, 3, 0), value: fast_streams },
         ]
     }
 }

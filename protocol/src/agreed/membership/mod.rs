@@ -14,6 +14,7 @@ mod leases;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod uplinks;
 
 #[doc(hidden)]
 pub use declarations::{Declaration, Noise, ScheduleStart};
@@ -22,6 +23,7 @@ pub use extensions::{Extensions, Extensions as Strict};
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
 pub use selection::{Draw, NEWCOMER_SLOTS};
+pub(crate) use uplinks::can_serve_all;
 
 use bincode::{Decode, Encode};
 
@@ -293,6 +295,7 @@ impl ControlPage {
             self.pool.give_back(&member.leases);
             self.forget_group_size(key);
             self.forget_declaration(key);
+            self.forget_uplink(key);
             self.draws.iter_mut().for_each(|draw| draw.leave_out(key));
         }
     }

@@ -67,6 +67,19 @@ impl ControlPage {
             draw.members = Some(select_after(counted, &self.members, parent, maximum));
         }
     }
+
+    /// Like [`extend_turns`](Self::extend_turns), but all of those `counted` (ascending) stay. A member that rests takes its residual
+    /// out of the training, and with a coarse codec that holds most of its work.
+    pub(crate) fn fill_places(&mut self, counted: &[PeerKey], parent: Hash, maximum: usize) {
+        if let Some(draw) = self.draws.last_mut().filter(|_| self.members.len() > maximum) {
+            let (staying, others): (Vec<Member>, Vec<Member>) =
+                self.members.iter().cloned().partition(|member| counted.binary_search(&member.key).is_ok());
+            let mut selected = select_members(&others, parent, maximum.saturating_sub(staying.len()));
+            selected.extend(staying.iter().map(|member| member.key));
+            selected.sort_unstable();
+            draw.members = Some(selected);
+        }
+    }
 }
 
 /// Selects at most `maximum` keys. Newcomers get at most a quarter, unless the others do not fill the

@@ -153,3 +153,15 @@ fn where_few_are_selected_newcomers_get_a_quarter_on_average() {
         assert!(newcomers.abs_diff(expected) < 150, "{newcomers} of {expected}");
     }
 }
+
+#[test]
+fn with_reserves_every_counted_member_stays_and_others_fill_the_free_places() {
+    let leases = LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 };
+    let keys: Vec<PeerKey> = (1..=20).map(|n| PeerKey([n; 32])).collect();
+    for seed in 0..20 {
+        let (mut control, hash) = (ControlPage::genesis(1, keys.clone(), leases), crate::Hash([seed; 32]));
+        control.fill_places(&keys[3..9], hash, 8);
+        let selected = control.drawn(0, hash, 8);
+        assert!(selected.len() == 8 && keys[3..9].iter().all(|key| selected.contains(key)), "{selected:?}");
+    }
+}

@@ -241,7 +241,8 @@ impl CandidateJob {
         self.check_pages(fragment)?;
         let mut arrays: Vec<Vec<f32>> =
             self.state.arrays.iter().map(|array| array[fragment].to_vec_on(self.threads)).collect();
-        let pieces = match self.charter.manifest.combine.encoding().filter(|_| !self.result.is_empty()) {
+        let encoding = self.charter.encoding_of(slot.stream, aggregation.any_update());
+        let pieces = match encoding.filter(|_| !self.result.is_empty()) {
             Some(encoding) => self.apply_result(encoding, slot, &mut arrays, read).map(|()| Vec::new())?,
             None => self.apply_contributions(aggregation, &mut arrays, read)?,
         };
@@ -276,6 +277,9 @@ impl CandidateJob {
             method => {
                 let codec =
                     method.averaged_codec().expect("every other method with slots averages differences");
+                let fast =
+                    aggregation.any_update().and_then(|update| charter.fast_slot_of(slot.stream, update));
+                let codec = fast.map_or(codec, |fast| fast.update);
                 self.average(codec, aggregation, &contributions, arrays).map(|encoded| pieces = encoded)
             }
         };

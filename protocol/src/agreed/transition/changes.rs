@@ -44,6 +44,7 @@ pub(crate) fn redundancy(charter: &Charter, control: &ControlPage, change: Chang
         Change::Rollback(rollback) => {
             (control.rollback_after(rollback.asked_at).is_some(), "the session has just been rolled back")
         }
+        Change::Uplink(_) => return None,
     };
     is_redundant.then_some(reason)
 }
@@ -77,6 +78,7 @@ pub fn check_change(
             )
         }
         Change::Rollback(rollback) => rollback.check(charter, control),
+        Change::Uplink(_) => Err("a bandwidth is measured, and cannot be set"),
         Change::End(_) | Change::Pause | Change::Resume | Change::Unban(_) => Ok(()),
     }
 }
@@ -171,7 +173,7 @@ pub(super) fn change(
         Change::Owner(key) if charter.features.recovery => control.hand_over(request, key),
         Change::Rollback(rollback) => rollback.rewind(charter, control),
         Change::Unban(key) => control.convicted.retain(|other| *other != key),
-        Change::End(_) | Change::LearningRate(_) | Change::Pause | Change::Resume | Change::Owner(_) => {}
+        _ => {}
     }
     Ok(())
 }

@@ -76,7 +76,9 @@ pub(super) fn close(
     book(charter, control, slot, &selected, &parts, &closing.counted);
     if slot.stream == 0 && charter.manifest.method.trains_on() {
         let counted: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
-        control.extend_turns(&counted, ground.parent, charter.manifest.max_contributors.into());
+        let select =
+            if charter.features.reserves { ControlPage::fill_places } else { ControlPage::extend_turns };
+        select(control, &counted, ground.parent, charter.manifest.max_contributors.into());
     }
     let moves = !parts.is_empty() || charter.manifest.method.moves_when_empty();
     let masks = masks.unwrap_or_default();
@@ -111,7 +113,9 @@ pub(crate) fn check_counted(
     }
     let values = charter.lengths[usize::from(slot.stream)];
     let method = &charter.manifest.method;
-    let codec = charter.manifest.exact_codec(slot.stream.into()).or(method.codec_after(member.counted));
+    let fast = charter.fast_slot(control, slot.stream).map(|fast| fast.update);
+    let codec =
+        charter.manifest.exact_codec(slot.stream.into()).or(fast).or(method.codec_after(member.counted));
     let expected = codec.map(|codec| codec.encoded_len(values));
     if expected.is_some_and(|expected| length != expected) {
         return Err("the blob's length does not match the codec");
@@ -257,6 +261,9 @@ fn book(
     counted: &[Counted],
 ) {
     control.closed[usize::from(slot.stream)] += 1;
+    if charter.features.fast_rounds.is_some() {
+        control.note_fast_slot(slot.stream);
+    }
     if control.gathered().is_some() || control.roster().is_some() {
         control.more().gathered = None;
         control.change_extensions(|extensions| extensions.roster = None);

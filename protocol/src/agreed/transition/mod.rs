@@ -18,6 +18,7 @@ mod leasing;
 pub(crate) mod masked;
 mod rollback;
 mod statements;
+mod uplinks;
 
 pub use super::plan::{Aggregation, Federated, Part, Plan};
 #[doc(hidden)]
@@ -35,6 +36,7 @@ pub(crate) use invitations::may_stand;
 pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
+pub(crate) use uplinks::check_uplink;
 
 use super::block::{Block, Item, Seating, Slot, change_requests};
 use super::charter::Charter;
@@ -261,6 +263,9 @@ fn plan(
             Item::Declare(signed) => {
                 declarations::declare(charter, scope, &mut control, signed).map_err(statement)?;
             }
+            Item::Change(signed) if signed.content.uplink().is_some() => {
+                uplinks::declare(charter, &mut control, signed).map_err(statement)?;
+            }
             Item::Change(_) if is_reset => {}
             Item::Change(request) => changes::change(charter, &mut control, request).map_err(statement)?,
             Item::Roll(roll) => {
@@ -299,7 +304,11 @@ fn check_recovery(before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
         _ if change_requests(items).any(|request| request.content.change.rollback().is_some()) => items,
         _ => return Ok(()),
     };
-    match rest.iter().position(|item| !matches!(item, Item::Change(_) | Item::Seats(_))) {
+    let is_allowed = |item: &Item| match item {
+        Item::Change(request) => request.content.uplink().is_none(),
+        other => matches!(other, Item::Seats(_)),
+    };
+    match rest.iter().position(|item| !is_allowed(item)) {
         Some(at) => Err(Invalid::ItemOrder(items.len() - rest.len() + at)),
         None => Ok(()),
     }
@@ -320,7 +329,7 @@ fn check_order(charter: &Charter, items: &[Item]) -> Result<(), Invalid> {
                 | Item::Gather(_)
                 | Item::Unmask(_)
                 | Item::Result(_)
-        ) || matches!(pair[1], Item::Change(_)) && !charter.features.recovery;
+        ) || change_requests(&pair[1..]).next().is_some() && !charter.features.recovery;
         let alone =
             matches!(pair[0], Item::Roster(_) | Item::Gather(_)) && !matches!(pair[1], Item::Seats(_));
         if after < before || (once && after == before) || alone {
@@ -363,7 +372,8 @@ fn item_order(item: &Item) -> (u8, u16) {
         Item::Convict(_) => (4, 0),
         Item::Stand(_) => (5, 0),
         Item::Declare(_) => (5, 1),
-        Item::Change(_) => (5, 2),
+        Item::Change(request) if request.content.uplink().is_some() => (5, 2),
+        Item::Change(_) => (5, 3),
         Item::Roll(_) => (6, 0),
         Item::Merge(_) => (7, 0),
         Item::Result(_) => (7, 1),

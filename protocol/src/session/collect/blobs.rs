@@ -168,7 +168,11 @@ impl Blobs {
 pub(in crate::session) fn needed_blobs(cx: &Context, block: &Block) -> Vec<(Hash, u64)> {
     match block.closings().next().filter(|_| !block.result().is_empty()) {
         Some(closing) => {
-            let (length, _) = cx.charter.result_bytes(closing.slot.stream);
+            let (stream, update) =
+                (closing.slot.stream, closing.counted.first().map(|counted| &counted.payload));
+            let values = cx.charter.lengths[usize::from(stream)];
+            let length =
+                cx.charter.encoding_of(stream, update).map_or(0, |encoding| encoding.piece_bytes(values));
             block.result().iter().map(|root| (*root, length)).collect()
         }
         None => block

@@ -164,8 +164,7 @@ impl Collect {
     pub fn fetch_missing(&mut self, now: Time, cx: &mut Context) {
         let missing = self.slots.missing().into_iter().filter(|(root, ..)| self.blobs.is_due(now, root));
         // Where voters forward updates, most failures are those of busy mirrors, and other voters hold the blob by now.
-        let forwarders =
-            |root| if cx.charter.features.forwarding { cx.shuffled_voters(&root) } else { Vec::new() };
+        let forwarders = |root| if cx.voters_forward() { cx.shuffled_voters(&root) } else { Vec::new() };
         let missing =
             missing.map(|(root, length, author)| (root, length, [forwarders(root), vec![author]].concat()));
         let missing = missing.chain(self.coordinating.missing_updates()).collect();

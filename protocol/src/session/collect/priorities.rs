@@ -36,6 +36,12 @@ impl Priorities {
         Priorities { due, others }
     }
 
+    /// The same priorities with this blob before all others.
+    pub(in crate::session) fn after(mut self, first: Option<Hash>) -> Priorities {
+        self.due.extend(first.map(|root| (root, 0)));
+        self
+    }
+
     /// The priority of a blob. Unknown blobs get that of the earliest open slot, below the counted ones:
     /// a peer that asks for them is far behind, or claims to be.
     pub fn of(&self, root: &Hash) -> u64 {

@@ -261,7 +261,9 @@ impl Outgoing {
             }
             (own.since, own.stage) = (now, Stage::Pushing);
             let to = collect.mirror_candidates(cx);
-            cx.outputs.push_back(Output::Push { root, to, copies: COPIES, within: own.longest });
+            // A fast voter passes an update on sooner than its author could upload a second copy.
+            let copies = if cx.state.control.has_fast_voters() { 1 } else { COPIES };
+            cx.outputs.push_back(Output::Push { root, to, copies, within: own.longest });
         }
     }
 

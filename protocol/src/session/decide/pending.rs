@@ -1,9 +1,9 @@
-//! The pool of joins, leaves, candidacies, declarations, revocations, changes and evidence that wait for a block.
+//! The pool of joins, leaves, candidacies, declarations, bandwidths, revocations, changes and evidence that wait for a block.
 
 use std::collections::BTreeMap;
 
 use super::changes::Changes;
-use crate::agreed::block::{Block, Change, Evidence, Item, Join, Leave, Revocation, Stand};
+use crate::agreed::block::{Block, Change, ChangeRequest, Evidence, Item, Join, Leave, Revocation, Stand};
 use crate::agreed::membership::Declaration;
 use crate::agreed::{limits, transition};
 use crate::basics::holdings::{Tell, report_size};
@@ -20,6 +20,7 @@ pub(in crate::session) struct Pending {
     leaves: BTreeMap<PeerKey, Signed<Leave>>,
     stands: BTreeMap<PeerKey, Signed<Stand>>,
     declarations: BTreeMap<PeerKey, Signed<Declaration>>,
+    uplinks: BTreeMap<PeerKey, Signed<ChangeRequest>>,
     evidence: Vec<Evidence>,
     pub changes: Changes,
 }
@@ -30,6 +31,7 @@ impl Pending {
         report_size(to, "farewells", self.leaves.len(), MAX_PENDING);
         report_size(to, "candidacies", self.stands.len(), MAX_PENDING);
         report_size(to, "declarations", self.declarations.len(), MAX_PENDING);
+        report_size(to, "bandwidths", self.uplinks.len(), MAX_PENDING);
         report_size(to, "evidence", self.evidence.len(), MAX_PENDING);
         self.changes.holdings(to);
     }
@@ -77,6 +79,18 @@ impl Pending {
             && transition::check_declaration(&cx.charter, cx.scope(), control, next, &statement).is_ok()
         {
             self.declarations.insert(statement.by, statement);
+        }
+    }
+
+    /// Handles a member's statement about its bandwidth, or a change of the owner.
+    pub fn change_received(&mut self, cx: &Context, request: Signed<ChangeRequest>) {
+        if request.content.uplink().is_none() {
+            self.changes.received(cx, vec![request]);
+        } else if cx.is_voter()
+            && self.uplinks.len() < MAX_PENDING
+            && transition::check_uplink(&cx.charter, &cx.state.control, cx.height() + 1, &request).is_ok()
+        {
+            self.uplinks.insert(request.by, request);
         }
     }
 
@@ -139,6 +153,7 @@ impl Pending {
         self.evidence.push(evidence);
     }
 
+    /// Whether a statement is worth a block of its own. Bandwidths wait for the next one.
     pub fn has_statements(&self, blobs: &Blobs) -> bool {
         let of_members =
             self.stands.is_empty() && self.declarations.is_empty() && self.changes.ready(blobs).is_empty();
@@ -152,7 +167,8 @@ impl Pending {
         let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
         let stands = self.stands.values().take(limits::JOINS).cloned().map(Item::Stand);
         let declarations = self.declarations.values().take(limits::JOINS).cloned().map(Item::Declare);
-        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).collect()
+        let uplinks = self.uplinks.values().take(limits::JOINS).cloned().map(Item::Change);
+        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).chain(uplinks).collect()
     }
 
     /// Drops statements that the new head has fulfilled or made stale.
@@ -166,6 +182,8 @@ impl Pending {
         self.declarations.retain(|_, statement| {
             transition::check_declaration(charter, scope, control, next, statement).is_ok()
         });
+        self.uplinks
+            .retain(|_, statement| transition::check_uplink(charter, control, next, statement).is_ok());
         self.evidence
             .retain(|evidence| transition::check_evidence(charter, scope, control, evidence).is_ok());
         self.repeat_revocations(cx);

@@ -1,6 +1,7 @@
 //! What a peer tells the voters so that they wait for it, or do not, and how long it stays.
 
 use crate::agreed::membership::Noise;
+use crate::basics::rate::Rate;
 use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::extended::{ExtendedMessage, ExtendedOutput};
@@ -16,6 +17,12 @@ impl Session {
     #[doc(hidden)]
     pub fn declare_noise(&mut self, noise: Option<Noise>) {
         self.participation.declaring.noise = noise;
+    }
+
+    /// Sets the user's limit on downloads, beyond which this peer declares no bandwidth to the voters.
+    #[doc(hidden)]
+    pub fn limit_downloads(&mut self, limit: Rate) {
+        self.participation.measuring.download_limit = limit.limit();
     }
 
     /// Tells the other members that the validation loss has stopped improving.

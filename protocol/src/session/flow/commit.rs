@@ -51,7 +51,7 @@ impl Session {
         let counted: Vec<bool> = block.closings().map(|closing| self.cx.counts_me(closing)).collect();
         let was_member = self.cx.is_member();
         let turn = self.follow.spreading.turn_to_spread(now, &self.cx, &certified).filter(|_| !durable);
-        let generation = self.cx.state.control.generation;
+        let (generation, voters) = (self.cx.state.control.generation, self.cx.voters().to_vec());
         self.examine(&certified, &counted, durable);
         self.adopt(now, block.hash(), state);
         self.restart.end_return(now, &mut self.cx);
@@ -76,7 +76,7 @@ impl Session {
             self.follow.spreading.spread(now, &mut self.cx, turn, certified);
         }
         if !durable {
-            self.follow.swarm.offer(&mut self.cx, &self.collect, &block);
+            self.follow.swarm.offer(&mut self.cx, &self.collect, &block, &voters);
         }
         if self.cx.state.control.generation != generation {
             self.renew_signatures(now);

@@ -77,6 +77,7 @@ impl Session {
             participation.ask_to_go(now, cx, restart.readiness(), &mut decide.pending);
             participation.ask_for_seat(now, cx, restart.readiness(), &mut decide.pending);
             participation.declaring.declare(now, cx, restart.readiness(), &mut decide.pending);
+            participation.measuring.advance(now, cx, restart.readiness(), &mut decide.pending);
         }
     }
 

@@ -137,8 +137,8 @@ fn longest_gap(cx: &Context) -> u64 {
     let manifest = &cx.charter.manifest;
     let block = match cx.charter.result_bytes(0) {
         _ if !cx.charter.features.full_work => u64::MAX,
-        (_, 0) => manifest.method.usual_bytes(cx.charter.lengths[0]) * cx.state.control.members.len() as u64,
-        (_, result) => result,
+        0 => manifest.method.usual_bytes(cx.charter.lengths[0]) * cx.state.control.members.len() as u64,
+        result => result,
     };
     let snapshot = 4 * manifest.arrays() * cx.charter.lengths.iter().sum::<usize>();
     u64::from(manifest.snapshot_every).max(snapshot as u64 / block.max(1))

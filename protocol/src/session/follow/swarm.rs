@@ -4,6 +4,7 @@
 //! The voters offer each blob to a few members. Every other peer tells some neighbours, its *partners*, which blobs it
 //! lacks, and fetches those that a partner has. It fetches one at a time from each, so that faster partners serve more. If
 //! nothing arrives for a while, or a fetch fails, it leaves the swarm for that block and fetches the rest from the voters.
+//! While the voters' links are fast enough to serve all peers, each peer fetches from them instead of from partners.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +46,8 @@ struct Download {
     /// The blobs that are being fetched, by source.
     fetching: BTreeMap<PeerKey, Hash>,
     partners: BTreeSet<PeerKey>,
+    /// The voters, if they serve all peers without an offer.
+    servers: Vec<PeerKey>,
     /// How long this peer waits for an offer.
     patience: Span,
     /// When it stops waiting; `None` once it fetches from the voters.
@@ -62,7 +65,9 @@ impl Swarm {
             cx.connected.iter().copied().filter(|key| is_source(cx, key)).collect();
         chosen.retain(|key| !cx.voters().contains(key));
         cx.shuffle(&mut chosen, &block.digest);
-        chosen.truncate(PARTNERS);
+        let servers = if cx.state.control.has_fast_voters() { cx.other_voters() } else { Vec::new() };
+        chosen.truncate(if servers.is_empty() { PARTNERS } else { 0 });
+        let has_sources = !chosen.is_empty() || !servers.is_empty();
         // The last peers get their first offer when the copies have doubled often enough.
         let doublings = cx.state.control.members.len().max(2).ilog2();
         let patience = LEAST_WAIT + Span(transfer_time(cx, &needed).times(doublings.into()).0 / 2);
@@ -86,12 +91,13 @@ impl Swarm {
             blobs: needed,
             fetching: BTreeMap::new(),
             partners: asking.map(|(key, _)| *key).chain(chosen.iter().copied()).collect(),
+            servers,
             patience,
-            until: (!chosen.is_empty()).then_some(now + first),
+            until: has_sources.then_some(now + first),
         });
         download.report(cx, download.partners.iter().copied().collect());
         self.fetch_offered(cx, blobs);
-        !chosen.is_empty()
+        has_sources
     }
 
     /// Whether the next block's blobs are still expected from partners.
@@ -179,27 +185,34 @@ impl Swarm {
         self.download = None;
     }
 
-    /// Offers the blobs of the block that has become the head: as a voter to a few members, and otherwise to the
-    /// neighbours that have asked for them.
-    pub(in crate::session) fn offer(&self, cx: &mut Context, collect: &Collect, block: &Block) {
+    /// Offers the blobs of the block that has become the head: as one of the `voters` who certified it to a few members, and
+    /// otherwise to the neighbours that have asked for them. Those whom the block has seated may not have its blobs yet.
+    pub(in crate::session) fn offer(
+        &self,
+        cx: &mut Context,
+        collect: &Collect,
+        block: &Block,
+        voters: &[PeerKey],
+    ) {
         let Some(needed) = swarmed(cx, block) else { return };
         let height = block.height;
-        let Some(seat) = cx.voters().iter().position(|key| *key == cx.me) else {
-            let asking = self.known.iter().filter(|(key, (at, missing))| {
-                *at == height && !missing.is_empty() && !cx.voters().contains(key)
-            });
+        let Some(seat) = voters.iter().position(|key| *key == cx.me) else {
+            let asking = self
+                .known
+                .iter()
+                .filter(|(key, (at, missing))| *at == height && !missing.is_empty() && !voters.contains(key));
             let asking = asking.map(|(key, _)| *key).collect();
             return cx.send(asking, Message::Pieces { height, missing: Vec::new() });
         };
         let mut peers: Vec<PeerKey> =
-            cx.connected.iter().copied().filter(|key| !cx.voters().contains(key)).collect();
+            cx.connected.iter().copied().filter(|key| !voters.contains(key)).collect();
         let is_prompt_member =
             |key: &PeerKey| cx.state.control.has_part(key) && !collect.slots.is_always_late(key);
         if peers.iter().any(is_prompt_member) {
             peers.retain(is_prompt_member);
         }
         cx.shuffle(&mut peers, &block.digest);
-        let (seats, all) = (cx.voters().len(), 0..needed.len() as u16);
+        let (seats, all) = (voters.len(), 0..needed.len() as u16);
         let copies = all.clone().flat_map(|at| std::iter::repeat_n(at, limits::seeded_copies(seats)));
         let own = copies.skip((seat + height as usize) % seats).step_by(seats);
         let mut offers: BTreeMap<PeerKey, Vec<u16>> = BTreeMap::new();
@@ -217,6 +230,9 @@ impl Swarm {
         };
         while download.fetching.len() < FETCHES {
             let holders = |at: u16| {
+                if !download.servers.is_empty() {
+                    return download.servers.clone();
+                }
                 let has = |(height, missing): &(Height, Vec<u16>)| {
                     *height > download.height || (*height == download.height && !missing.contains(&at))
                 };

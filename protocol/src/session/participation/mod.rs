@@ -2,6 +2,7 @@
 
 mod declaring;
 mod ending;
+mod measuring;
 
 use super::context::Context;
 use super::decide::pending::Pending;
@@ -32,6 +33,7 @@ pub(super) struct Participation {
     next_join: Time,
     next_stand: Time,
     pub declaring: declaring::Declaring,
+    pub measuring: measuring::Measuring,
     pub ending: Option<Ending>,
     /// Whether a complete session runs on until a command ends it.
     pub keeps_serving: bool,
@@ -119,10 +121,11 @@ impl Participation {
     }
 
     /// Voters that encode the mean download all contributions, so members with fast links should get the seats. Each
-    /// stands the later, the slower it has measured its pushes. No peer has to believe another's bandwidth for that.
+    /// stands the later, the slower it has measured its pushes. No peer has to believe another's bandwidth for that, as all
+    /// do with the feature `fast_voters`.
     fn slots_before_standing(&self, cx: &Context) -> u32 {
         let manifest = &cx.charter.manifest;
-        if manifest.combine.encoding().is_none() {
+        if manifest.combine.encoding().is_none() || cx.charter.features.fast_voters {
             return 0;
         }
         let bytes = manifest.method.usual_bytes(cx.charter.lengths[0]).saturating_mul(1_000_000);

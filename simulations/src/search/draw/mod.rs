@@ -2,6 +2,7 @@
 //! the last fault it must finish within a bound.
 
 mod changes;
+mod fast_voters;
 mod methods;
 mod mishaps;
 mod stragglers;
@@ -60,6 +61,9 @@ impl Draw {
         if Random::new(seed, "rules").chance(500) {
             if seed % 8 == 2 {
                 return mishaps::mishap(seed);
+            }
+            if seed % 16 == 11 {
+                return fast_voters::fast_voters(seed);
             }
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);

@@ -45,6 +45,8 @@ pub struct Settings {
     pub voters: usize,
     /// The aggregation.
     pub combine: Combine,
+    /// Changes the manifest before it is signed.
+    pub adjust: fn(&mut Manifest),
 }
 
 impl Settings {
@@ -58,7 +60,18 @@ impl Settings {
     ) -> Result<Settings, Failure> {
         std::fs::write(&text, data).map_err(Failure::system(text.display().to_string()))?;
         let (name, deadline, combine) = (name.into(), DeadlineBounds::default(), Combine::Mean);
-        Ok(Settings { seed: 1, name, preset, text, deadline, tcp: false, peers, voters: peers, combine })
+        Ok(Settings {
+            seed: 1,
+            name,
+            preset,
+            text,
+            deadline,
+            tcp: false,
+            peers,
+            voters: peers,
+            combine,
+            adjust: |_| {},
+        })
     }
 }
 
@@ -131,8 +144,9 @@ pub fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Fai
         deadline: settings.deadline,
     };
     let generated = terms::found(&terms, creator).map_err(Failure::setup)?;
-    let manifest =
+    let mut manifest =
         Manifest { seed: Random::key(settings.seed, "manifest"), ..generated.manifest.manifest().clone() };
+    (settings.adjust)(&mut manifest);
     terms::complete(manifest, None, generated.files, creator).map_err(Failure::setup)
 }
 

@@ -16,6 +16,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use driftless::cli::report::Line;
+use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::basics::rate::Rate;
 use driftless_tests::hosts::{Direction, Link};
 use driftless_tests::peers::failure::Failure;
@@ -186,6 +187,8 @@ impl Cluster {
             command.args(["run", "--threads", "1", "--listen", &self.peers[peer].address.to_string()]);
             command.args(self.least_step.map(|step| format!("--least-step={}", step.as_micros())));
             command.args((self.keeps_history && peer == 0).then_some("--keep-history"));
+            let has_elections = matches!(self.session.charter.manifest.committee, Committee::Elected { .. });
+            command.args(has_elections.then_some("--candidate"));
             if let Some(link) = self.links.get(peer) {
                 link.end.hold(&mut command);
             }

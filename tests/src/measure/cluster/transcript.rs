@@ -16,6 +16,8 @@ pub struct Peer {
     pub step: u64,
     /// Slots of stream 0 that closed for its present process.
     pub closed: u32,
+    /// Whether it had a seat after the last change of voters that it reported.
+    pub is_seated: bool,
     /// Why its training waits.
     pub waits_for: Option<String>,
     /// Everything it ever announced, by stream and ordinal.
@@ -109,6 +111,10 @@ impl Transcript {
             }
             Report::Paused { reason, .. } => {
                 of.waits_for = Some(reason.clone());
+                Ok(())
+            }
+            Report::Seats { seated, .. } => {
+                of.is_seated = *seated;
                 Ok(())
             }
             Report::Resumed => {

@@ -10,7 +10,7 @@ use driftless_protocol::method::{Combine, MethodName};
 
 use crate::bandwidth::Rate;
 use crate::cli::commands::EarlierFlags;
-use crate::cli::commands::plan::{steps_per_second, tokens_per_second};
+use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
 use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
 
 /// Create a session, print its invitation and start training.
@@ -176,11 +176,18 @@ pub(crate) struct Options {
     #[arg(help_heading = "Expected peers", long, value_name = "TOKENS", value_parser = tokens_per_second,
         conflicts_with = "steps_per_second")]
     pub tokens_per_second: Option<f64>,
+    /// Expect a quarter of the peers to be this many times as fast as the others. The expected speed is then their mean.
+    #[arg(help_heading = "Expected peers", long, value_name = "FACTOR", value_parser = spread)]
+    pub spread: Option<f64>,
     /// Which peers vote on blocks: elected (this peer at first, then 4 to 16 contributors that run with
     /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,... [default: elected, or sole-voter if --from
     /// continues a session without elections].
     #[arg(help_heading = "Manifest", long)]
     pub committee: Option<String>,
+    /// The most voters that are elected. Fewer than a third of them may be faulty, and each adds traffic [default: the planner's
+    /// choice for more than 4 invited --peers, or else 16].
+    #[arg(help_heading = "Manifest", long = "max-voters", value_name = "N", value_parser = clap::value_parser!(u8).range(4..=16))]
+    pub seats: Option<u8>,
     /// The protocol version, from 4 to 7. Peers of earlier releases can join only a session with a version that they
     /// know [default: 7].
     #[arg(help_heading = "Manifest", long, value_name = "N")]

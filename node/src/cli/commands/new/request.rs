@@ -46,7 +46,7 @@ impl Options {
         let Options { period, learning_rate, batch, gamma, proximal, combine, .. } = *self;
         let mut peers = ExpectedPeers::default();
         (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
-        (peers.voter_up, peers.voter_down) = (self.voter_up, self.voter_down);
+        (peers.voter_up, peers.voter_down, peers.spread) = (self.voter_up, self.voter_down, self.spread);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
         let (method, codec) = self.method_and_codec()?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
@@ -58,6 +58,7 @@ impl Options {
             seed: self.seed,
             rules: self.rules,
             voters: self.committee.as_deref().map(voters).transpose()?,
+            seats: self.seats,
             is_open: self.open,
             sites: Sites {
                 are_private: self.table.private,
@@ -123,7 +124,7 @@ impl Options {
             name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
-            voter_up, voter_down, steps_per_second, tokens_per_second, committee, rules, tensors, dataset_size,
+            voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
             group_size, outer_learning_rate, outer_momentum,
             table: TableFlags {
                 private: _,
@@ -160,6 +161,7 @@ impl Options {
             ("--gamma", gamma.is_some(), Scope::Settings),
             ("--proximal", proximal.is_some(), Scope::Settings),
             ("--committee", committee.is_some(), Scope::Settings),
+            ("--max-voters", seats.is_some(), Scope::Seats),
             ("--open", *open, Scope::Settings),
             ("--peer-up", peer_up.is_some(), Scope::Planner),
             ("--peer-down", peer_down.is_some(), Scope::Planner),
@@ -167,6 +169,7 @@ impl Options {
             ("--voter-down", voter_down.is_some(), Scope::Planner),
             ("--steps-per-second", steps_per_second.is_some(), Scope::Planner),
             ("--tokens-per-second", tokens_per_second.is_some(), Scope::Planner),
+            ("--spread", spread.is_some(), Scope::Planner),
             ("--label", label.is_some(), Scope::Schema),
             ("--classes", !classes.is_empty(), Scope::Schema),
             ("--schema", schema.is_some(), Scope::Schema),

@@ -41,10 +41,11 @@ pub(super) fn print_default(chosen: &Settings, limits: Limits, output: Output) -
     let (share, useful_peers, (sent, received)) =
         (plan.counted_share(&around.peers), chosen.useful_peers(), plan.total(Role::Voter));
     output.text(&format!(
-        "For these peers and links, `driftless new` chooses {method} with codec {} and aggregation {}, which counts {:.0}% of their \
+        "For these peers and links, `driftless new` chooses {method} with codec {} and aggregation {}, for {} voters, which counts {:.0}% of their \
          compute. At {:.2} steps per second it takes {}, in which a voter sends {} and receives {}.{}",
         manifest.method.encoding(),
         manifest.combine,
+        around.peers.voters,
         100.0 * share,
         around.steps_per_second,
         duration(Duration::from_secs(plan.pace.seconds.ceil() as u64)),
@@ -58,5 +59,6 @@ pub(super) fn print_default(chosen: &Settings, limits: Limits, output: Output) -
         "counted_share": share, "seconds": plan.pace.seconds, "sent": sent, "received": received,
         "rounds": worth.map_or(plan.slots / plan.blobs.len() as f64, |worth| worth.rounds),
         "worth": worth.map(|worth| worth.machines), "extrapolated": worth.map(|worth| worth.is_extrapolated), "useful_peers": useful_peers,
+        "voters": around.peers.voters, "contributors": plan.drawn, "worth_with_fast_voters": forecast::worth_with_fast_voters(chosen),
     }))
 }

@@ -62,7 +62,7 @@ pub(crate) struct Options {
     /// Number of training peers.
     #[arg(long, default_value_t = PEERS, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: u32,
-    /// Number of training peers that also vote [default: all, at most 16].
+    /// Number of training peers that also vote [default: all, at most 16; for its own choice, `new` may take fewer].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub voters: Option<u32>,
     /// Number of peers that follow without training.
@@ -93,6 +93,9 @@ pub(crate) struct Options {
     /// The same speed in tokens per second. The batch size is then chosen for it too.
     #[arg(long, value_name = "TOKENS", conflicts_with = "steps_per_second", value_parser = tokens_per_second)]
     pub tokens_per_second: Option<f64>,
+    /// Expect a quarter of the peers to be this many times as fast as the others. The given speed is then their mean.
+    #[arg(long, value_name = "FACTOR", value_parser = spread)]
+    pub spread: Option<f64>,
     /// Total number of training tokens, such as 10G [default: the model's].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
@@ -161,6 +164,12 @@ pub(super) fn tokens_per_second(text: &str) -> Result<f64, String> {
     tokens.ok_or_else(|| "the tokens per second must be between 0.1 and 1000000000".into())
 }
 
+/// Parses the ratio of two speeds.
+pub(super) fn spread(text: &str) -> Result<f64, String> {
+    let factor = text.parse().ok().filter(|factor| (1.0..=1e3).contains(factor));
+    factor.ok_or_else(|| "the factor must be between 1 and 1000".into())
+}
+
 impl Options {
     /// The session to estimate. Of a model on the Hub, this downloads only the configuration.
     async fn request(&self, hub: &Hub) -> Result<Request, CommandError> {
@@ -178,7 +187,9 @@ impl Options {
         let overrides = Overrides { period, batch, budget_tokens, members, ..Overrides::default() };
         let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
-        Ok(Request { overrides, peers, ..Request::new("plan", source) })
+        peers.spread = self.spread;
+        let seats = self.voters.map(|voters| voters.max(4) as u8);
+        Ok(Request { overrides, peers, seats, ..Request::new("plan", source) })
     }
 }
 
@@ -220,9 +231,13 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     let steps_per_second =
         options.tokens_per_second.map(|speed| speed / tokens_per_step).or(options.steps_per_second);
     let options = &Options { steps_per_second, ..options.clone() };
-    let around = circumstances(options, training.budget_tokens)?;
+    let mut around = circumstances(options, training.budget_tokens)?;
     let limits = Limits { memory: options.memory, disk: options.disk };
     let chosen = options.method.is_empty().then(|| settings_of_new(request, tuned)).flatten();
+    if let Some(chosen) = chosen.as_ref().filter(|_| tuned.is_some()) {
+        // Fine-tuning is planned only as `new` would do it.
+        around.peers.voters = chosen.around.peers.voters;
+    }
     let planned: Vec<Planned> = manifests
         .into_iter()
         .map(|(name, manifest)| {

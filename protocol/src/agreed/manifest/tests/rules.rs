@@ -103,7 +103,7 @@ fn no_flipped_byte_of_an_extended_manifest_is_accepted() {
 
 #[test]
 fn rules_7_do_what_rules_6_do() {
-    let none = Features::default();
+    let none = Features { seats: 16, ..Features::default() };
     let site_weight = Some(crate::agreed::manifest::Weight::Equal);
     assert_eq!([open(RULES).features(), other().features()], [none; 2]);
     assert_eq!(table(TABLE_RULES).features(), Features { site_weight, ..none });

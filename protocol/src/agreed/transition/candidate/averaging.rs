@@ -90,8 +90,8 @@ impl CandidateJob {
             arrays[0].iter_mut().zip(mean).for_each(|(value, mean)| *value -= mean);
             return Ok(Vec::new());
         }
-        let (chunks, encoding) =
-            (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
+        let chunks = manifest.clip.filter(|_| self.charter.features.chunk_clipping);
+        let encoding = self.charter.encoding_of(aggregation.slot.stream, aggregation.any_update());
         let (has_gain, has_full_weights) =
             (self.charter.features.outer_gain, self.charter.features.full_weights);
         if contributions.is_empty()

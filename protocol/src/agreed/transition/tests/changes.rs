@@ -21,6 +21,10 @@ impl Steered {
     }
 
     fn with_recovery(has_recovery: bool) -> Steered {
+        Steered::with(has_recovery, |_| {})
+    }
+
+    fn with(has_recovery: bool, adjust: fn(&mut Manifest)) -> Steered {
         let signers = [1, 2, 3, 4].map(|n| Signer::from_seed([n; 32]));
         let (creator, mut preset) = (signers[CREATOR].key(), Manifest::preset("gpt:tiny").unwrap());
         preset.model = Model::Gpt(GptShape { layers: 4, heads: 1, width: 4, context: 4, vocabulary: 256 });
@@ -34,6 +38,7 @@ impl Steered {
         let mut extensions = manifest.extensions();
         (extensions.owner, extensions.recovery) = (Some(creator), has_recovery);
         manifest.set_extensions(extensions);
+        adjust(&mut manifest);
         let charter = Charter::new(manifest).unwrap();
         let mut session = Steered { state: charter.genesis_state(), charter, signers };
         (1..=2).for_each(|member| session.join(member, CREATOR).unwrap());
@@ -191,4 +196,32 @@ fn a_rollback_needs_the_feature_and_is_made_once() {
     let mut session = Steered::with_recovery(true);
     session.change(CREATOR, rollback).unwrap();
     assert_eq!(session.change(CREATOR, rollback), Err("the session has just been rolled back"));
+}
+
+#[test]
+fn a_member_declares_only_its_own_bandwidth_and_no_statement_can_be_replayed() {
+    assert_eq!(Steered::new().change(1, Change::Uplink(5)), Err("this session takes no such statement"));
+    let mut session = Steered::with(false, |manifest| {
+        manifest.combine = crate::method::Combine::EncodedMean(Default::default());
+        let mut extensions = manifest.extensions();
+        extensions.fast_voters = true;
+        manifest.set_extensions(extensions);
+    });
+    assert_eq!(session.change(STRANGER, Change::Uplink(5)), Err("the key is not a member"));
+    let (first, Item::Change(mut forged)) =
+        (session.signed(1, Change::Uplink(5)), session.signed(1, Change::Uplink(9)))
+    else {
+        unreachable!()
+    };
+    forged.by = session.key(2);
+    assert_eq!(session.apply(Item::Change(forged)), Err("the signature is invalid"));
+    session.apply(first.clone()).unwrap();
+    session.change(1, Change::Uplink(7)).unwrap();
+    assert_eq!(session.apply(first), Err("the statement is too old"));
+    let control = &session.state.control;
+    assert_eq!(
+        ([1, 2].map(|member| control.uplink(&session.key(member))), control.changes().len()),
+        ([7, 0], 0)
+    );
+    assert!(check_change(&session.charter, control, session.key(CREATOR), Change::Uplink(5)).is_err());
 }

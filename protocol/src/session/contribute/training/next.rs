@@ -12,7 +12,7 @@ use crate::basics::identity::Hash;
 use crate::basics::time::Span;
 use crate::session::event::Waiting;
 use crate::session::machines::batch::Batch;
-use crate::session::machines::worker::{Samples, Work};
+use crate::session::machines::worker::{FAST_SLOT, Samples, Work};
 
 /// One command trains for about this long, so that a certificate is merged soon after it arrives.
 const CHUNK: Span = Span::millis(100);
@@ -205,7 +205,12 @@ impl Training {
     pub(super) fn contribute(&self, slot: Slot, state: &State) -> Next {
         let outer = self.streams[usize::from(slot.stream)].base.clone();
         let estimate = state.estimates.get(&self.me).cloned();
-        Next::Work(Work::Encode { slot, outer, estimate, noise: self.noise(slot) })
+        let is_fast = self.charter.features.fast_rounds.map(|_| state.control.is_fast_slot(slot.stream));
+        let noise = is_fast.map_or_else(
+            || self.noise(slot),
+            |is_fast| self.noise(slot) & !FAST_SLOT | if is_fast { FAST_SLOT } else { 0 },
+        );
+        Next::Work(Work::Encode { slot, outer, estimate, noise })
     }
 
     /// The seed of the encoding's randomness: fixed for this peer and slot, and different for every

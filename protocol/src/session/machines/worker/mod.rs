@@ -42,6 +42,8 @@ pub use engine::{loaded_with, saved_with};
 pub struct Worker<E> {
     engine: E,
     method: Method,
+    /// The codec of updates in fast rounds, if the session has those.
+    fast_codec: Option<Codec>,
     /// Each fragment as ranges of the engine's buffer, in the fragment's order.
     ranges: Vec<Vec<Range<usize>>>,
     /// The fragment of running statistics, which is sent exactly.
@@ -76,6 +78,7 @@ impl<E: Engine> Worker<E> {
         let mut worker = Worker {
             engine,
             method: charter.manifest.method.clone(),
+            fast_codec: charter.features.fast_rounds.map(|fast| fast.update),
             ranges,
             statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
             residuals: Vec::new(),
@@ -128,7 +131,8 @@ impl<E: Engine> Worker<E> {
                     Some(gradients) => gradients.encode(&self.ranges[fragment], estimate, noise)?,
                     None => self.encode(fragment, &outer, noise)?,
                 };
-                if let Some((check, codec)) = self.checks.get_mut(&fragment).zip(self.method.codec()) {
+                let codec = self.codec_for(noise).ok();
+                if let Some((check, codec)) = self.checks.get_mut(&fragment).zip(codec) {
                     check.check(codec, &bytes, &outer)?;
                 }
                 self.keep(slot, &bytes);
@@ -218,6 +222,11 @@ impl<E: Engine> Worker<E> {
             .ok_or_else(|| EngineFailure::Other("this method does not send parameter differences".into()))
     }
 
+    /// The codec of the update that is encoded with this `noise`.
+    fn codec_for(&self, noise: u64) -> Result<Codec, EngineFailure> {
+        self.fast_codec.filter(|_| noise & FAST_SLOT != 0).map_or_else(|| self.codec(), Ok)
+    }
+
     fn lengths(&self) -> impl Iterator<Item = usize> {
         self.ranges.iter().map(|ranges| ranges.iter().map(Range::len).sum())
     }
@@ -255,7 +264,7 @@ impl<E: Engine> Worker<E> {
     }
 
     fn encode(&mut self, fragment: usize, outer: &Array, noise: u64) -> Result<Vec<u8>, EngineFailure> {
-        let (ranges, codec) = (&self.ranges[fragment], self.codec()?);
+        let (ranges, codec) = (&self.ranges[fragment], self.codec_for(noise)?);
         if self.statistics == Some(fragment) {
             return self.engine.encode(ranges, outer.to_vec(), Codec::F32, noise);
         }
@@ -331,4 +340,5 @@ impl<E: Engine> Worker<E> {
 #[cfg(test)]
 mod tests;
 
+pub(crate) use work::FAST_SLOT;
 pub use work::{Work, WorkDone};

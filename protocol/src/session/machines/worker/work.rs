@@ -7,6 +7,9 @@ use crate::basics::identity::PeerKey;
 use crate::method::one_byte::{Measurement, Opening};
 use crate::session::machines::batch::Step;
 
+/// The bit of [`Work::Encode`]'s `noise` that selects the codec of fast rounds. That variant is released, and cannot gain a field.
+pub(crate) const FAST_SLOT: u64 = 1;
+
 /// A command to the engine.
 #[derive(Debug, Clone)]
 pub enum Work {
@@ -27,7 +30,7 @@ pub enum Work {
         outer: Array,
         /// With EF21, the estimate of this peer's gradient, once a contribution was counted.
         estimate: Option<Array>,
-        /// The seed of the encoding's randomness.
+        /// The seed of the encoding's randomness. With the extension `fast_rounds`, its lowest bit selects their codec.
         noise: u64,
     },
     /// The fragment's last contribution was counted: theta <- alpha theta + (1 - alpha) outer, and its

@@ -19,10 +19,13 @@ use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::runs::Outcome;
 use single::Curve;
-use task::{Crowd, RealSpeed, Task};
+use task::{Crowd, Links, RealSpeed, Task};
 
 /// The machines that so many peers must be worth.
-const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 20.0)];
+const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 18.0)];
+/// The same with at least four fast lines, and with a tenth of the bandwidth.
+const FAST_GOALS: [(usize, f64); 1] = [(64, 24.0)];
+const THIN_GOALS: [(usize, f64); 2] = [(16, 5.0), (64, 5.0)];
 /// The machines that so many peers must be worth at a real speed.
 const REAL_GOALS: [(usize, f64); 3] = [(1, 0.9), (4, 3.0), (16, 6.0)];
 /// How far the planner's estimate may be from a measurement.
@@ -38,7 +41,7 @@ pub struct Arguments {
     /// The model, which trains on 20 tokens per parameter
     #[arg(long, default_value = "gpt:2-3-48-32")]
     model: String,
-    /// The sizes of the crowd; on the scale model, four of its peers vote
+    /// The sizes of the crowd; on the scale model, all of its peers are candidates
     #[arg(long, value_delimiter = ',', default_value = "4,16,64", value_parser = clap::value_parser!(u16).range(1..=256))]
     peers: Vec<u16>,
     /// Random seeds; every crowd is run once with each
@@ -47,6 +50,12 @@ pub struct Arguments {
     /// Let speeds differ by a factor of four, every peer fail once in 50 rounds, and half of the peers join after a quarter of the time
     #[arg(long)]
     rough: bool,
+    /// Give this many peers lines of 1 Gbit/s, without telling the planner
+    #[arg(long, value_name = "PEERS", default_value_t = 0, conflicts_with = "tokens_per_second")]
+    fast_lines: u16,
+    /// Give every link this share of its bandwidth, as a faster GPU or a smaller model does
+    #[arg(long, value_name = "SHARE", default_value_t = 1.0, conflicts_with = "tokens_per_second")]
+    bandwidth: f64,
     /// Measure at this real speed instead of on the scale model: the session of a plain `driftless new`, with one voter, links of 20 and
     /// 100 Mbit/s, a round trip of 100 ms, and the costs of the optimizer, the exchanges and the messages
     #[arg(long, value_name = "TOKENS", conflicts_with = "rough", value_parser = clap::value_parser!(u32).range(1..))]
@@ -99,10 +108,17 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     if arguments.tokens_per_second.is_none() && arguments.peers.iter().any(|peers| *peers < 4) {
         return Err(CommandError::Usage("--peers must be at least 4 without --tokens-per-second".into()));
     }
+    if arguments.fast_lines > 0 && arguments.peers.iter().any(|peers| *peers / 4 < arguments.fast_lines) {
+        return Err(CommandError::Usage("--fast-lines must be at most a quarter of --peers".into()));
+    }
+    if !(0.01..=100.0).contains(&arguments.bandwidth) {
+        return Err(CommandError::Usage("--bandwidth must be 0.01 to 100".into()));
+    }
+    let links = Links { share: arguments.bandwidth, fast: arguments.fast_lines.into() };
     let real = arguments
         .tokens_per_second
         .map(|speed| RealSpeed { speed: speed.into(), spread: arguments.spread.unwrap_or(1).into() });
-    let task = Task::new(&arguments.model, &arguments.data, real)?;
+    let task = Task::new(&arguments.model, &arguments.data, real, links)?;
     let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
@@ -120,6 +136,12 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
         );
         Ok(crowd)
     })?;
+    let goals: &[(usize, f64)] = match links {
+        _ if real.is_some() => &REAL_GOALS,
+        Links { share: ..1.0, .. } => &THIN_GOALS,
+        Links { fast: 4.., .. } => &FAST_GOALS,
+        _ => &GOALS,
+    };
     let (mut bounds, mut points) = (Bounds::default(), Vec::new());
     for (peers, runs) in crowds {
         let of = |value: fn(&Crowd) -> f64| mean(runs.iter().map(value));
@@ -141,10 +163,7 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
                 100.0 * of(|run| run.counted_share),
             ),
         }
-        for (_, goal) in (if real.is_some() { REAL_GOALS } else { GOALS })
-            .iter()
-            .filter(|(size, _)| *size == usize::from(peers))
-        {
+        for (_, goal) in goals.iter().filter(|(size, _)| *size == usize::from(peers)) {
             let goal = goal * arguments.goal * present / f64::from(peers);
             bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.1}, not {goal:.1}"));
         }

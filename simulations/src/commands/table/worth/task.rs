@@ -1,13 +1,18 @@
 //! The model and the text, and the crowd that trains on them.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
+use driftless_presets::crowd::Worth;
+use driftless_presets::settings::Settings;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::model::Model;
+use driftless_protocol::planner::Line;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
@@ -31,7 +36,8 @@ const HOME_KILOBITS: [f64; 2] = [20_000.0, 100_000.0];
 const SPEED: f64 = 4e-5;
 /// The text is sampled in blocks of this many bytes.
 const BLOCK: u64 = 4096;
-const VOTERS: usize = 4;
+/// The bandwidth of a fast line in each direction, as a multiple of a home's uplink: 1 Gbit/s beside 20 Mbit/s.
+const FAST_LINE: f64 = 50.0;
 /// In a rough run, a peer fails once in this many rounds, and is back after two.
 const ROUNDS_TO_FAILURE: f64 = 50.0;
 
@@ -43,6 +49,16 @@ pub(super) struct Task {
     /// The tokens per second of one machine.
     speed: f64,
     pub real: Option<RealSpeed>,
+    links: Links,
+}
+
+/// How the crowd's links differ from those of homes.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Links {
+    /// Every link has this share of its usual bandwidth.
+    pub share: f64,
+    /// This many peers have a fast line, of which the planner is not told.
+    pub fast: usize,
 }
 
 /// The machines of a measurement that is no scale model.
@@ -70,8 +86,23 @@ pub(super) struct Crowd {
     pub settings: String,
 }
 
+impl fmt::Display for Links {
+    /// Writes a comma and each difference from home links.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.share != 1.0 {
+            write!(f, ", {} of the bandwidth", self.share)?;
+        }
+        if self.fast > 0 { write!(f, ", {} fast lines", self.fast) } else { Ok(()) }
+    }
+}
+
 impl Task {
-    pub(super) fn new(name: &str, data: &Path, real: Option<RealSpeed>) -> Result<Task, CommandError> {
+    pub(super) fn new(
+        name: &str,
+        data: &Path,
+        real: Option<RealSpeed>,
+        links: Links,
+    ) -> Result<Task, CommandError> {
         let model = Model::named(name).map_err(|error| CommandError::Usage(error.to_string()))?;
         if model.vocabulary() != Some(256) {
             return Err(CommandError::Usage(
@@ -83,7 +114,7 @@ impl Task {
         let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
         // A scenario's peers and links have lower limits.
         let speed = real.map_or((SPEED * model.parameters() as f64).max(1.0), |real| real.speed);
-        Ok(Task { model: name.into(), text, tokens, speed, real })
+        Ok(Task { model: name.into(), text, tokens, speed, real, links })
     }
 
     fn scenario(&self, tokens: u64, seed: u64, peers: &str, values: &[String]) -> Result<Scenario, String> {
@@ -92,7 +123,7 @@ impl Task {
             Some(_) => {
                 "committee = 'elected'\nforecast = false\nreal-costs = true\n[network]\nlatency = '50ms'\noverhead = true"
             }
-            None => "[network]\nlatency = '25ms'",
+            None => "committee = 'elected'\n[network]\nlatency = '25ms'",
         };
         let text = format!(
             "name = 'worth'\nmodel = '{model}'\ndata = {data}\nmethod = 'auto'\ntokens = {tokens}\nseed = {seed}\n\
@@ -105,12 +136,15 @@ impl Task {
         Scenario::parse(&values.iter().try_fold(text, set)?).map_err(|error| error.to_string())
     }
 
+    /// The kilobits per second up and down of a home's link, or of a fast line.
+    fn kilobits(&self, is_fast: bool) -> [f64; 2] {
+        let home = self.real.map_or(BITS_PER_TOKEN.map(|bits| bits * self.speed / 1e3), |_| HOME_KILOBITS);
+        (if is_fast { [FAST_LINE * home[0]; 2] } else { home }).map(|rate| rate * self.links.share)
+    }
+
     /// A group of peers with this multiple of the usual speed, and the links that go with the usual one.
-    fn group(&self, count: usize, role: &str, factor: f64, more: &str) -> String {
-        let ([up, down], speed) = (
-            self.real.map_or(BITS_PER_TOKEN.map(|bits| bits * self.speed / 1e3), |_| HOME_KILOBITS),
-            factor * self.speed,
-        );
+    fn group(&self, count: usize, role: &str, factor: f64, is_fast: bool, more: &str) -> String {
+        let ([up, down], speed) = (self.kilobits(is_fast), factor * self.speed);
         format!(
             "[[peers]]\ncount = {count}\nrole = '{role}'\ntokens-per-second = {speed:?}\nup = '{up:.3}kbit'\n\
              down = '{down:.3}kbit'\nkeep-history = false\n{more}"
@@ -119,7 +153,7 @@ impl Task {
 
     /// One machine that trains on this many tokens.
     pub(super) fn alone(&self, tokens: u64, seed: u64) -> Result<Setup, String> {
-        let scenario = self.scenario(tokens, seed, &self.group(1, "voter", 1.0, ""), &[])?;
+        let scenario = self.scenario(tokens, seed, &self.group(1, "voter", 1.0, false, ""), &[])?;
         Ok(scenario.plan().map_err(|error| error.to_string())?.setup)
     }
 
@@ -140,9 +174,11 @@ impl Task {
                 (peers - fast - 1, "contributor", slow),
                 (fast, "contributor", spread * slow),
             ];
-            return groups.map(|(count, role, factor)| self.group(count, role, factor, "")).concat();
+            return groups.map(|(count, role, factor)| self.group(count, role, factor, false, "")).concat();
         }
-        self.group(VOTERS, "voter", 1.0, "") + &self.group(peers - VOTERS, "contributor", 1.0, "")
+        let fast = self.links.fast;
+        let groups = [(1, "voter", false), (peers - fast - 1, "candidate", false), (fast, "candidate", true)];
+        groups.map(|(count, role, is_fast)| self.group(count, role, 1.0, is_fast, "")).concat()
     }
 
     /// Speeds from 0.4 to 1.6, failures, and a late half. `rounds` are those of an even crowd.
@@ -152,16 +188,18 @@ impl Task {
         let (late, round) = (peers / 2, seconds / rounds);
         let failures =
             format!("fails-every = '{:.0}s'\nrepair = '{:.0}s'\n", ROUNDS_TO_FAILURE * round, 2.0 * round);
-        let early = (peers - late).max(VOTERS);
-        let mut groups = String::new();
-        for (count, role, start) in [
-            (VOTERS, "voter", 0.0),
-            (early - VOTERS, "contributor", 0.0),
-            (peers - early, "contributor", 0.25),
+        let (early, fast) = (peers - late, self.links.fast);
+        let mut groups = self.group(1, "voter", 0.4, false, &failures);
+        // The creator is one of the slow half.
+        for (counts, is_fast, start) in [
+            ([(early - fast) / 2 - 1, (early - fast).div_ceil(2)], false, 0.0),
+            ([fast / 2, fast.div_ceil(2)], true, 0.0),
+            ([late / 2, late.div_ceil(2)], false, 0.25),
         ] {
             let more = format!("{failures}start = '{:.0}s'\n", start * seconds);
-            groups +=
-                &(self.group(count / 2, role, 0.4, &more) + &self.group(count - count / 2, role, 1.6, &more));
+            groups.extend(
+                [0, 1].map(|half| self.group(counts[half], "candidate", [0.4, 1.6][half], is_fast, &more)),
+            );
         }
         groups
     }
@@ -183,14 +221,16 @@ impl Task {
         };
         let (mut plan, mut chosen) = plan_of(self.even(peers))?;
         if is_rough {
-            (plan, chosen) = plan_of(self.rough(peers, chosen.worth.map_or(200.0, |worth| worth.rounds)))?;
+            let worth = chosen.settings.and_then(|settings| settings.worth);
+            (plan, chosen) = plan_of(self.rough(peers, worth.map_or(200.0, |worth| worth.rounds)))?;
         }
         // A plain `new` estimates other peers than these.
-        let estimate = chosen.worth.filter(|_| self.real.is_none()).map(|worth| worth.machines);
+        let settings = chosen.settings.filter(|_| self.real.is_none());
+        let estimate = settings.and_then(|settings| self.estimate(&settings)).map(|worth| worth.machines);
         let speed = self
             .real
             .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));
-        let row = format!("{peers} peers{speed}{}", if is_rough { ", rough" } else { "" });
+        let row = format!("{peers} peers{speed}{}{}", self.links, if is_rough { ", rough" } else { "" });
         let session = Hash::of(format!("{:?}", (plan.setup.manifest.id(), &row, values)).as_bytes());
         if let Some(Finished::Crowd(crowd)) = results.and_then(|results| results.find(session)) {
             progress.add(self.tokens);
@@ -201,6 +241,14 @@ impl Task {
             Run { row, model: self.model.clone(), seed, outcome: Finished::Crowd(crowd.clone()), session };
         results.iter().try_for_each(|results| results.add(&run)).map_err(|error| error.to_string())?;
         Ok(Crowd { estimate, ..crowd })
+    }
+
+    /// The planner's estimate for its session, on the links that the voters turn out to have.
+    fn estimate(&self, settings: &Settings) -> Option<Worth> {
+        let is_fast = self.links.fast >= settings.around.peers.voters as usize;
+        let [up, down] =
+            self.kilobits(is_fast).map(|kilobits| Rate::bytes_per_second((125.0 * kilobits) as u64));
+        settings.worth_with_voters_on(Line { up, down })
     }
 
     fn train(&self, plan: &Plan, progress: &Progress) -> Result<Crowd, String> {
@@ -228,11 +276,12 @@ impl Task {
             rounds: f64::from(world.certified().control.closed[0]),
             estimate: None,
             settings: format!(
-                "batch {batch}, period {}, {} fragments, {}, {}",
+                "batch {batch}, period {}, {} fragments, {}, {}, {} voters",
                 method.period(),
                 method.fragments(),
                 method.encoding(),
-                manifest.combine
+                manifest.combine,
+                world.certified().control.seats.len()
             ),
         })
     }

@@ -1,0 +1,58 @@
+//! Tests of the planner's choices for a crowd.
+
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
+use driftless_protocol::planner::{Circumstances, Peers, plan};
+
+use super::Crowd;
+use crate::presets::Overrides;
+use crate::settings::{ExpectedPeers, Requested, Settings, Start, decide};
+
+/// What `new` chooses for invited peers on home links.
+fn settings(model: &str, tokens: u64, count: u32, speed: f64, spread: Option<f64>) -> Settings {
+    let (mut preset, founder) = (Manifest::preset(model).unwrap(), PeerKey::default());
+    preset.training.budget_tokens = tokens;
+    let data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
+    let draft = preset.clone().manifest(Committee::Elected { founder }, data);
+    let draft =
+        Manifest { admission: Admission::Invitation { issuer: founder }, stop_at: Some(tokens), ..draft };
+    let peers =
+        ExpectedPeers { count: Some(count), tokens_per_second: Some(speed), spread, ..Default::default() };
+    decide(draft, &Requested::new(Start::Scratch(preset.into()), Overrides::default(), peers))
+}
+
+fn machines(settings: &Settings) -> f64 {
+    settings.worth.unwrap().machines
+}
+
+/// Muon's step takes as long as 8,192 tokens here, so a search that stops at the model's usual batch sizes finds one machine.
+#[test]
+fn a_large_model_gets_a_batch_that_outweighs_its_optimizer() {
+    let chosen = settings("gpt:4-16-2048-256", 20_000_000_000, 4, 20_000.0, None);
+    assert!(chosen.manifest.training.batch >= 512 && machines(&chosen) > 2.5, "{chosen:?}");
+}
+
+#[test]
+fn members_that_would_lower_the_worth_become_reserves() {
+    let (model, tokens) = ("gpt:2-4-256-256", 40_000_000);
+    let chosen = settings(model, tokens, 128, 200_000.0, None);
+    assert!(chosen.manifest.max_contributors < 128 && chosen.manifest.features().reserves, "{chosen:?}");
+    // The same peers, all of whom contribute.
+    let around = Circumstances { peers: Peers { voters: 4, ..chosen.around.peers }, ..chosen.around };
+    let crowd = Crowd { around, counts_optimizer: true, plan, batch: true, period: true, aggregation: true };
+    let mut given = chosen.manifest.clone();
+    given.set_extensions(Default::default());
+    let all = crowd.choose(&given);
+    assert!(all.plan.drawn == 128 && machines(&chosen) > all.worth.machines, "{all:?}");
+}
+
+#[test]
+fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
+    let [even, uneven] =
+        [None, Some(10.0)].map(|spread| settings("gpt:4-12-768-256", 3_000_000_000, 64, 5_000.0, spread));
+    let features = even.manifest.features();
+    assert!(features.seats == 4 && features.fast_voters && features.fast_rounds.is_some(), "{even:?}");
+    // The same work in fewer, larger shares makes longer runs of steps.
+    assert!(machines(&uneven) > machines(&even));
+}

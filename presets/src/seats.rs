@@ -1,0 +1,23 @@
+//! How many voters a new session has, and which members they are.
+
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Admission, Manifest};
+
+/// The fewest seats that tolerate one, two, three and five faulty voters.
+const CHOICES: [u32; 4] = [4, 7, 10, 16];
+
+/// The numbers of seats that the planner may choose for a manifest, ascending. Keys are free in an open session, so it keeps all 16.
+pub(crate) fn choices(manifest: &Manifest) -> Vec<u32> {
+    let is_elected =
+        matches!(manifest.committee, Committee::Elected { .. }) && manifest.admission != Admission::Open;
+    let is_open = is_elected && manifest.features().full_work && manifest.extensions().seats.is_none();
+    if is_open { CHOICES.to_vec() } else { Vec::new() }
+}
+
+/// Limits the committee to these `seats`, and gives the work of an encoded mean to the fastest links.
+pub(crate) fn arrange(manifest: &mut Manifest, seats: Option<u32>) {
+    let mut extensions = manifest.extensions();
+    extensions.seats = seats.map(|seats| seats as u8).or(extensions.seats);
+    extensions.fast_voters = extensions.full_work && manifest.may_have_fast_voters();
+    manifest.set_extensions(extensions);
+}
