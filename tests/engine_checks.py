@@ -54,6 +54,28 @@ def against_pytorch() -> Failures:
     yield from run("python3", ROOT / "python/benchmarks/engines.py", "model", "--at-least=1")
 
 
+def blocking() -> Failures:
+    install()
+    subprocess.run(["git", "clone", "--quiet", ROOT, "earlier"], check=True)
+    for command in ("git checkout --quiet e85b8a00", "cargo build --release --target-dir target"):
+        subprocess.run(command.split(), cwd="earlier", check=True)
+    yield from run("python3", ROOT / "python/benchmarks/blocking.py", f"--earlier={Path('earlier').resolve()}")
+
+
+def script_peers() -> Failures:
+    install()
+    os.environ["PYTHONPATH"] = os.pathsep.join(str(ROOT / folder) for folder in ("python", "python/examples"))
+    for check in ("worth", "stability"):
+        yield from run("python3", ROOT / "python/benchmarks/scaling.py", check)
+
+
+def quantized_memory() -> Failures:
+    download_smollm2()
+    install("bitsandbytes==0.51.0")
+    os.environ["PYTHONPATH"] = str(ROOT / "python")
+    yield from run("python3", ROOT / "python/benchmarks/quantized_memory.py", "model")
+
+
 def threads() -> Failures:
     output = unit_tests("speedups_are --test-threads=1", {})
     for model in ("gpt:tiny", "gpt:small"):

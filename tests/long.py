@@ -77,6 +77,20 @@ PARTS = {
         "A member's limits on bandwidth, CPU and disk hold.", lambda: run("driftless-measure limits"), "root ip"
     ),
     "python": Part("The slower Python examples work.", checks.python_examples),
+    "blocking": Part(
+        "At 124 million parameters, exchanges block training for a fifth of their time at e85b8a00, with half the CPU "
+        "time and a tenth more memory at most. It builds that commit.",
+        engine_checks.blocking,
+    ),
+    "script-peers": Part(
+        "Four scripts are worth 80% of DDP, and two never end behind one process. It uses /dev/net/tun.",
+        engine_checks.script_peers,
+        "root ip",
+    ),
+    "quantized-memory": Part(
+        "LoRA on a 4-bit base through PyTorch takes at most 1.3 times PEFT's memory. It downloads SmolLM2.",
+        engine_checks.quantized_memory,
+    ),
     "dashboard": Part(
         "The dashboard works in a browser (`tests/browser/`).", checks.dashboard, "npm node chromium promtool"
     ),

@@ -119,7 +119,7 @@ def honest_members() -> Failures:
 def worth() -> Failures:
     """The bounds are a tenth below the published figures, which miss the goals of `--check`."""
     Path("text.txt").write_bytes(gzip.decompress(Path(DICTIONARY).read_bytes()))
-    published = {4: 3.4, 16: 10.4, 64: 14.1}
+    published = {4: 3.4, 16: 10.4, 64: 16.1}
     for one in results("driftless-sim table worth --data text.txt"):
         peers, measured = one["peers"], one["worth"]
         yield from within(f"worth of {peers} peers", measured, 0.9 * published[peers], peers)

@@ -183,6 +183,27 @@ impl Engine {
         }
     }
 
+    /// Copies several ranges of the parameters, concatenated. A GPU is waited for less often than with [`Engine::read`].
+    #[doc(hidden)]
+    pub fn read_ranges(&mut self, ranges: &[Range<usize>], mut into: &mut [f32]) -> Result<(), EngineError> {
+        match self {
+            Engine::Cpu(engine) => ranges.iter().for_each(|range| {
+                engine.read(range.clone(), into.split_off_mut(..range.len()).expect("room for the ranges"));
+            }),
+            Engine::Gpu(engine) => engine.read_ranges(ranges, into)?,
+        }
+        Ok(())
+    }
+
+    /// Adds concatenated values to these ranges of the parameters.
+    #[doc(hidden)]
+    pub fn add(&mut self, ranges: &[Range<usize>], values: &[f32]) {
+        match self {
+            Engine::Cpu(engine) => engine.add(ranges, values),
+            Engine::Gpu(engine) => engine.add(ranges, values),
+        }
+    }
+
     /// Sets the frozen base model of LoRA adapters, in the engine's tensor order.
     ///
     /// # Panics

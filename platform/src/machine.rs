@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use starship_battery::{Manager, State};
-use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// The bytes that this user may still write on the file system of `path`.
 pub fn free_disk(path: &Path) -> io::Result<u64> {
@@ -28,9 +29,53 @@ fn memory() -> Option<System> {
     Some(system)
 }
 
-/// The CPU time of all threads of this process so far.
+/// Another process, whose CPU time and memory count as this one's until this is dropped.
+#[derive(Debug)]
+pub struct Companion(Pid);
+
+/// Each companion, with the milliseconds of CPU time that it had used before it became one.
+static COMPANIONS: Mutex<Vec<(Pid, u64)>> = Mutex::new(Vec::new());
+
+fn companions() -> MutexGuard<'static, Vec<(Pid, u64)>> {
+    COMPANIONS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A process's CPU time in milliseconds, and its resident memory in bytes.
+fn usage(pid: Pid) -> Option<(u64, u64)> {
+    let (mut system, wanted) =
+        (System::new().ok()?, ProcessRefreshKind::nothing().without_tasks().with_cpu().with_memory());
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, wanted);
+    system.process(pid).map(|process| (process.accumulated_cpu_time(), process.memory()))
+}
+
+impl Companion {
+    /// Counts the process with this ID.
+    pub fn new(pid: u32) -> Companion {
+        let pid = Pid::from_u32(pid);
+        companions().push((pid, usage(pid).map_or(0, |(time, _)| time)));
+        Companion(pid)
+    }
+}
+
+impl Drop for Companion {
+    fn drop(&mut self) {
+        let mut all = companions();
+        if let Some(index) = all.iter().position(|(pid, _)| *pid == self.0) {
+            all.remove(index);
+        }
+    }
+}
+
+/// Whether this process has a [`Companion`].
+pub fn has_companions() -> bool {
+    !companions().is_empty()
+}
+
+/// The CPU time of all threads of this process and of its companions so far. It falls when a companion goes.
 pub fn cpu_time() -> Duration {
+    let others = companions().iter().filter_map(|(pid, before)| usage(*pid)?.0.checked_sub(*before)).sum();
     cpu_time::ProcessTime::try_now().map(|time| time.as_duration()).unwrap_or_default()
+        + Duration::from_millis(others)
 }
 
 /// Whether the machine runs on its battery, if the system can tell. A machine without one never does.
@@ -44,11 +89,11 @@ pub fn is_on_battery() -> Option<bool> {
 /// The load since the previous measurement.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Load {
-    /// The number of cores that this process kept busy.
+    /// The number of cores that this process and its companions kept busy.
     pub own_cores: f64,
     /// The same for all other programs, if the system can tell.
     pub other_cores: Option<f64>,
-    /// The resident memory of this process in bytes, if the system can tell.
+    /// Their resident memory in bytes, if the system can tell.
     pub memory: Option<u64>,
 }
 
@@ -77,11 +122,8 @@ impl LoadMeter {
         system.refresh_cpu_usage();
         let all: f64 = system.cpus().iter().map(|cpu| f64::from(cpu.usage()) / 100.0).sum();
         let other_cores = (!system.cpus().is_empty()).then_some((all - own_cores).max(0.0));
-        let memory = sysinfo::get_current_pid().ok().and_then(|pid| {
-            let wanted = ProcessRefreshKind::nothing().without_tasks().with_memory();
-            system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, wanted);
-            system.process(pid).map(sysinfo::Process::memory)
-        });
+        let others: u64 = companions().iter().filter_map(|(pid, _)| Some(usage(*pid)?.1)).sum();
+        let memory = sysinfo::get_current_pid().ok().and_then(usage).map(|(_, own)| own + others);
         Load { own_cores, other_cores, memory }
     }
 }

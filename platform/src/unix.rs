@@ -173,10 +173,20 @@ pub fn blocking_copy(stream: &LocalStream) -> io::Result<BlockingStream> {
     Ok(stream.as_fd().try_clone_to_owned()?.into())
 }
 
+/// A TCP connection as such a stream. Reading, writing, timeouts and shutting down are the same calls for both.
+pub fn blocking_tcp(stream: std::net::TcpStream) -> BlockingStream {
+    std::os::fd::OwnedFd::from(stream).into()
+}
+
 /// Whether the other end has closed the connection.
 pub fn has_hung_up(stream: &BlockingStream) -> bool {
-    let mut watched = libc::pollfd { fd: stream.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    // Linux has an event of its own for the end of a TCP connection.
+    #[cfg(target_os = "linux")]
+    const CLOSED: libc::c_short = libc::POLLRDHUP;
+    #[cfg(not(target_os = "linux"))]
+    const CLOSED: libc::c_short = 0;
+    let mut watched = libc::pollfd { fd: stream.as_raw_fd(), events: libc::POLLIN | CLOSED, revents: 0 };
     // SAFETY: the pointer is to one valid entry, and the call does not wait.
     unsafe { libc::poll(&raw mut watched, 1, 0) };
-    watched.revents & (libc::POLLHUP | libc::POLLERR) != 0
+    watched.revents & (libc::POLLHUP | libc::POLLERR | CLOSED) != 0
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt};
-use std::os::windows::io::{AsRawHandle, RawHandle};
+use std::os::windows::io::{AsRawHandle, AsRawSocket, RawHandle};
 use std::os::windows::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -149,7 +149,7 @@ impl ShutdownSignals {
 
 /// The server's end of a local connection.
 pub type LocalStream = NamedPipeServer;
-/// A stream for use on a thread. A named pipe cannot become one, so there never is any.
+/// A stream for use on a thread. A named pipe cannot become one.
 pub type BlockingStream = std::net::TcpStream;
 
 /// A named pipe. Only this user and administrators can write to it.
@@ -191,12 +191,33 @@ pub async fn connect_local(path: &Path) -> io::Result<NamedPipeClient> {
 
 /// Always fails.
 pub fn blocking_copy(_: &LocalStream) -> io::Result<BlockingStream> {
-    Err(io::Error::new(ErrorKind::Unsupported, "training scripts are not supported on Windows; use WSL"))
+    Err(io::Error::new(ErrorKind::Unsupported, "on Windows, a training script attaches over TCP"))
+}
+
+/// A TCP connection as such a stream.
+pub fn blocking_tcp(stream: std::net::TcpStream) -> BlockingStream {
+    stream
 }
 
 /// Whether the other end has closed the connection.
 pub fn has_hung_up(stream: &BlockingStream) -> bool {
-    stream.peer_addr().is_err()
+    const POLLRDNORM: i16 = 0x100;
+    /// `POLLERR` and `POLLHUP`.
+    const CLOSED: i16 = 0x3;
+    #[repr(C)]
+    struct Watched {
+        socket: usize,
+        events: i16,
+        happened: i16,
+    }
+    #[link(name = "ws2_32")]
+    unsafe extern "system" {
+        fn WSAPoll(sockets: &mut Watched, count: u32, timeout: i32) -> i32;
+    }
+    let mut watched = Watched { socket: stream.as_raw_socket() as usize, events: POLLRDNORM, happened: 0 };
+    // SAFETY: the reference is to one valid entry, and the call does not wait.
+    unsafe { WSAPoll(&mut watched, 1, 0) };
+    watched.happened & CLOSED != 0
 }
 
 /// Keeps the machine from going to sleep when idle, until it is dropped. The user can still suspend it.

@@ -14,6 +14,9 @@ pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 
 /// The longest default period. A short session gets a shorter one ([`crate::tuning::set_period`]).
 const PERIOD: u32 = 100;
+/// The share of a session over which the steps of scripts that share a dataset grow with their number. A model tolerates longer
+/// steps only after its own warm-up.
+pub(crate) const WARMUP: f32 = 0.4;
 /// The outer learning rate and momentum of Streaming DiLoCo.
 const OUTER: (f32, f32) = (1.0, 0.0);
 /// There is one fragment for this many parameters, ...
@@ -55,7 +58,7 @@ pub const MORE_ROUNDS: u64 = 3;
 pub fn for_crowd(usual: &Method, peers: u32) -> Method {
     let (gamma, codec) = (2.0 / peers.max(4) as f32, Codec::Ternary(Ternary { bytes: 640 }));
     let (fragments, period) = (usual.fragments(), usual.period());
-    Method::TernLoCo(TernLoCo { fragments, period, eta: 1.25, gamma, beta: 1.0 - gamma, codec, overrun: 3 })
+    Method::TernLoCo(TernLoCo { fragments, period, eta: 1.0, gamma, beta: 1.0 - gamma, codec, overrun: 3 })
 }
 
 /// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.

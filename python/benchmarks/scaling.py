@@ -1,20 +1,27 @@
-"""Compares four peers with one process that takes twice as many steps as each of them, on a Transformer and a CNN.
+"""Compares peers that have the defaults with one process and with DDP, for a Transformer and a CNN under AdamW.
 
-The peers are threads of this process, each with a node of its own. It needs python/examples on the PYTHONPATH.
+Each peer is a process with a node, on a home link with a round trip of 50 ms, and its steps are padded to a tenth of a
+second. DDP is one process with four times the batch, which takes the same steps as four ranks. It needs root, and
+python/examples on the PYTHONPATH.
 """
 
 import argparse
-import json
+import functools
 import math
+import multiprocessing
 import statistics
 import tempfile
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
+import torch._dynamo
+from delayed_host import become_host
 from image_classifier import cnn, read_mnist
 from torch import nn
 from torch.utils.data import TensorDataset
@@ -22,39 +29,56 @@ from torch.utils.data import TensorDataset
 import driftless
 
 ROOT = Path(__file__).parents[2]
-PEERS, CONTEXT, WIDTH, BATCH = 4, 32, 48, 8
+PEERS, CONTEXT, WIDTH, BATCH, STEP_SECONDS = 4, 16, 32, 4, 0.1
+HOME = {"up": "20Mbit", "down": "100Mbit", "no_upnp": True}
+# The share of DDP's worth that the peers must reach.
+GOAL = 0.8
 
 
 class Transformer(nn.Module):
+    """One block of nanoGPT."""
+
     def __init__(self) -> None:
         super().__init__()
-        self.tokens, self.positions = nn.Embedding(128, WIDTH), nn.Parameter(torch.randn(CONTEXT, WIDTH))
-        self.layer = nn.TransformerEncoderLayer(WIDTH, 4, 4 * WIDTH, 0.0, batch_first=True, norm_first=True)
-        self.head = nn.Sequential(nn.LayerNorm(WIDTH), nn.Linear(WIDTH, 128))
+        self.tokens, self.positions = nn.Embedding(128, WIDTH), nn.Parameter(torch.empty(CONTEXT, WIDTH))
+        self.norms = nn.ModuleList(nn.LayerNorm(WIDTH, bias=False) for _ in range(3))
+        sizes = [(1, 3), (1, 1), (1, 4), (4, 1)]
+        self.layers = nn.ModuleList(nn.Linear(a * WIDTH, b * WIDTH, bias=False) for a, b in sizes)
+        for matrix in (one for one in self.parameters() if one.dim() == 2):
+            nn.init.normal_(matrix, std=0.02)
 
     def forward(self, tokens: torch.Tensor) -> torch.Tensor:
-        mask = nn.Transformer.generate_square_subsequent_mask(CONTEXT)
-        return self.head(self.layer(self.tokens(tokens) + self.positions, mask, is_causal=True)).transpose(1, 2)
+        (first, second, last), (attend, mix, up, down) = self.norms, self.layers
+        x = self.tokens(tokens) + self.positions
+        heads = attend(first(x)).view(-1, CONTEXT, 3, 2, WIDTH // 2).permute(2, 0, 3, 1, 4)
+        x = x + mix(nn.functional.scaled_dot_product_attention(*heads, is_causal=True).transpose(1, 2).flatten(2))
+        x = x + down(nn.functional.gelu(up(second(x))))
+        return (last(x) @ self.tokens.weight.T).flatten(0, 1)
 
 
 @dataclass(frozen=True)
-class Task:
+class Run:
+    """The script of one process."""
+
     model: Callable[[], nn.Module]
     dataset: TensorDataset
     validation: TensorDataset
-    learning_rate: float
-    # Of each peer.
     steps: int
+    rate: float = 7e-3
+    warmup: float = 0.05
+    batch: int = BATCH
+    seed: int = 0
 
-    def start(self, seed: int) -> tuple[nn.Module, torch.optim.Optimizer]:
-        torch.manual_seed(seed)
+    def start(self) -> tuple[nn.Module, torch.optim.Optimizer]:
+        torch.manual_seed(self.seed)
         model = self.model()
-        return model, torch.optim.AdamW(model.parameters(), self.learning_rate)
+        return model, torch.optim.AdamW(model.parameters(), self.rate, fused=True)
 
     def step(self, model: nn.Module, optimizer: Any, batch: Iterable[torch.Tensor], progress: float) -> torch.Tensor:
         x, y = batch
-        optimizer.param_groups[0]["lr"] = self.learning_rate * (1 + math.cos(math.pi * progress)) / 2
-        loss = nn.functional.cross_entropy(model(x), y)
+        decay = (1 + math.cos(math.pi * max(0, progress - self.warmup) / (1 - self.warmup))) / 2
+        optimizer.param_groups[0]["lr"] = self.rate * min(progress / self.warmup, decay)
+        loss = nn.functional.cross_entropy(model(x), y.flatten())
         optimizer.zero_grad()
         loss.backward()
         optimizer.step()
@@ -63,56 +87,127 @@ class Task:
     @torch.no_grad()
     def loss(self, model: nn.Module) -> float:
         x, y = self.validation.tensors
-        return nn.functional.cross_entropy(model.eval()(x), y).item()
+        return nn.functional.cross_entropy(model.eval()(x), y.flatten()).item()
 
 
-def tasks(rate_factor: float) -> dict[str, Task]:
+def tasks() -> dict[str, Run]:
     text = torch.tensor(list((ROOT / "compute/data/tinyshakespeare.txt").read_bytes())).unfold(0, CONTEXT + 1, CONTEXT)
-    parts = [TensorDataset(part[:, :-1], part[:, 1:]) for part in (text[:-2000], text[-2000:])]
+    text = text[torch.randperm(len(text), generator=torch.Generator().manual_seed(0))]
+    parts = [TensorDataset(part[:, :-1], part[:, 1:]) for part in (text[4000:], text[:4000])]
     images = read_mnist(*(ROOT / f"python/tests/data/t10k-{name}-ubyte.gz" for name in ("images-idx3", "labels-idx1")))
-    return {
-        "transformer": Task(Transformer, *parts, 3e-3 * rate_factor, 400),
-        "cnn": Task(cnn, *images, 3e-3 * rate_factor, 200),
-    }
+    return {"transformer": Run(Transformer, *parts, 2000), "cnn": Run(cnn, *images, 500)}
 
 
-def alone(task: Task, seed: int, steps: int) -> float:
-    model, optimizer = task.start(seed)
-    for step, indices in enumerate(torch.randperm(len(task.dataset)).repeat(2).split(BATCH)[:steps]):
-        task.step(model, optimizer, task.dataset[indices], step / steps)
-    return task.loss(model)
+@functools.cache
+def alone(run: Run) -> float:
+    model, optimizer = run.start()
+    order = torch.cat([torch.randperm(len(run.dataset)) for _ in range(run.steps * run.batch // len(run.dataset) + 1)])
+    for step, indices in enumerate(order.split(run.batch)[: run.steps]):
+        run.step(model, optimizer, run.dataset[indices], step / run.steps)
+    return run.loss(model)
 
 
-def together(task: Task, seed: int, options: dict[str, Any]) -> float:
-    def train(peer: driftless.Peer, model: nn.Module, optimizer: torch.optim.Optimizer) -> None:
-        with peer:
-            for batch in peer.batches(task.dataset):
-                peer.step(task.step(model, optimizer, batch, peer.progress))
+def tuned(run: Run) -> Run:
+    """The best learning rate on this seed, within a factor of 1.5."""
+    for factor in (1.5, 1 / 1.5):
+        while alone(other := replace(run, rate=float(f"{run.rate * factor:.2g}"))) < alone(run):
+            run = other
+    return run
 
-    with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(PEERS) as pool:
-        nodes = [{"dir": f"{folder}/{rank}", "listen": "127.0.0.1:0", "no_upnp": True} for rank in range(PEERS)]
-        models = [task.start(seed) for _ in nodes]
-        size = {"dataset_size": len(task.dataset), "batch_size": BATCH, "stop_at": PEERS * task.steps * BATCH}
-        peers = [driftless.create("run", *models[0], **size, start_with=PEERS, **nodes[0], **options)]
-        peers += [driftless.join(peers[0].invitation, *models[rank], **nodes[rank]) for rank in range(1, PEERS)]
-        list(pool.map(train, peers, *zip(*models, strict=True)))
-    return task.loss(models[0][0])
+
+def take_part(run: Run, peers: int, rank: int, folder: str, messages: Any) -> None:
+    node = {"dir": f"{folder}/{rank}", "listen": f"{become_host(folder, rank, 0.025)}:0", **HOME}
+    model, optimizer = run.start()
+    size = {"dataset_size": len(run.dataset), "batch_size": run.batch, "stop_at": peers * run.steps * run.batch}
+    if rank == 0:
+        peer = driftless.create("run", model, optimizer, **size, start_with=peers, **node)
+        Path(folder, "invitation").write_text(peer.invitation)
+        messages.put(None)
+    else:
+        peer = driftless.join(Path(folder, "invitation"), model, optimizer, **node)
+    starts = []
+    with peer:
+        for batch in peer.batches(run.dataset):
+            starts.append(time.monotonic())
+            loss = run.step(model, optimizer, batch, peer.progress)
+            time.sleep(max(0, starts[-1] + STEP_SECONDS - time.monotonic()))
+            peer.step(loss)
+    if rank == 0:
+        messages.put((run.loss(model), (starts[-1] - starts[0]) / STEP_SECONDS + 1))
+
+
+def together(run: Run, peers: int) -> tuple[float, float]:
+    """The loss, and the steps that one process would have taken in the same time."""
+    context = multiprocessing.get_context("fork")
+    with tempfile.TemporaryDirectory() as folder:
+        messages = context.Queue()
+        processes = [
+            context.Process(target=take_part, args=(run, peers, rank, folder, messages)) for rank in range(peers)
+        ]
+        processes[0].start()
+        messages.get(timeout=120)
+        for process in processes[1:]:
+            process.start()
+        result: tuple[float, float] = messages.get(timeout=120 + 5 * run.steps * STEP_SECONDS)
+        for process in processes:
+            process.join()
+    return result
+
+
+def mean_alone(run: Run, seeds: int) -> float:
+    return statistics.mean(alone(replace(run, seed=seed)) for seed in range(seeds))
+
+
+def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
+    """The peers run the script that is best for one process with all their samples."""
+    longest = tuned(replace(run, steps=PEERS * run.steps))
+    runs = [replace(longest, steps=run.steps, seed=seed) for seed in range(seeds)]
+    with ThreadPoolExecutor(jobs) as pool:
+        losses, steps = zip(*pool.map(together, runs, [PEERS] * seeds), strict=True)
+    ddp, peers = (
+        mean_alone(tuned(replace(longest, steps=run.steps, batch=PEERS * BATCH)), seeds),
+        statistics.mean(losses),
+    )
+    curve = [mean_alone(longest, seeds)]
+    while curve[-1] < max(ddp, peers):
+        curve.append(mean_alone(tuned(replace(longest, steps=longest.steps >> len(curve))), seeds))
+    # The loss is nearly linear in the logarithm of the steps. Nothing counts for more than the longest run.
+    of_ddp, of_peers = (PEERS / 2 ** np.interp(loss, curve, range(len(curve))) for loss in (ddp, peers))
+    of_peers *= run.steps / statistics.mean(steps)
+    print(f"{name}: one process reaches {', '.join(f'{loss:.4f}' for loss in curve)} with 4, 2, ... times the steps")
+    print(f"{name}: its best learning rate for the longest run is {longest.rate}, which the peers use")
+    print(f"{name}: DDP reaches {ddp:.4f}, and is worth {of_ddp:.2f}")
+    print(f"{name}: {PEERS} peers reach {peers:.4f} in the time of {statistics.mean(steps):.0f} steps", end="")
+    print(f", and are worth {of_peers:.2f}, which is {of_peers / of_ddp:.0%}", flush=True)
+    return of_peers >= GOAL * of_ddp
+
+
+def stability(name: str, run: Run, jobs: int) -> bool:
+    """Two peers against one process, with equal steps each. A rate is stable if half of it is not far better."""
+    grid = [replace(run, steps=500, rate=rate, warmup=warmup) for rate in (1e-3, 4e-3, 16e-3) for warmup in (0.01, 0.1)]
+    stable = [one for one in grid if alone(one) < 1.05 * alone(replace(one, rate=one.rate / 2))]
+    with ThreadPoolExecutor(jobs) as pool:
+        losses = [loss for loss, _ in pool.map(together, stable, [2] * len(stable))]
+    for one, loss in zip(stable, losses, strict=True):
+        print(
+            f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}: two peers {loss:.4f}, one process {alone(one):.4f}",
+            flush=True,
+        )
+    return all(loss < alone(one) for one, loss in zip(stable, losses, strict=True))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("check", choices=["worth", "stability"])
     parser.add_argument("--seeds", type=int, default=3)
-    parser.add_argument("--options", type=json.loads, default={}, help="keywords of `create`, as JSON")
-    parser.add_argument("--rate-factor", type=float, default=1, help="scales the learning rate of both sides")
+    parser.add_argument("--task", choices=["transformer", "cnn"], help="only this one")
+    parser.add_argument("--jobs", type=int, default=1, help="sessions at a time; each needs up to a core")
     args = parser.parse_args()
     torch.set_num_threads(1)
-    behind = []
-    for name, task in tasks(args.rate_factor).items():
-        runs = [(together(task, seed, args.options), alone(task, seed, 2 * task.steps)) for seed in range(args.seeds)]
-        peers, process = map(statistics.mean, zip(*runs, strict=True))
-        print(f"{name}: {PEERS} peers {peers:.3f}, one process with twice their steps {process:.3f}", flush=True)
-        behind += [name] * (peers >= process)
-    if behind:
+    check = functools.partial(worth, seeds=args.seeds) if args.check == "worth" else stability
+    if behind := [
+        name for name, run in tasks().items() if args.task in (None, name) and not check(name, run, args.jobs)
+    ]:
         raise SystemExit(f"the peers are behind with {' and '.join(behind)}")
 
 

@@ -3,7 +3,7 @@
 import argparse
 import importlib.util
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 
@@ -11,6 +11,9 @@ from driftless import _opening
 from driftless._errors import DriftlessError
 from driftless._group import Group
 from driftless._member import Member
+
+if TYPE_CHECKING:
+    from driftless._steps import Settings
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -25,7 +28,6 @@ def _parser() -> argparse.ArgumentParser:
     )
     join.add_argument("invitation", help="the invitation, or a file that contains it")
     join.add_argument("--proxy", help="as for `driftless join`; `env` takes the URL from DRIFTLESS_PROXY")
-    join.add_argument("--tokens-per-pass", type=int, default=4096, help="fewer need less memory [default: 4096]")
     tune = commands.add_parser(
         "finetune",
         allow_abbrev=False,
@@ -49,6 +51,11 @@ def _parser() -> argparse.ArgumentParser:
     for one in (join, tune):
         one.add_argument("--dir", help="the data folder")
         one.add_argument("--device", help="a PyTorch device such as cuda:1 [default: the accelerator, or else the CPU]")
+        one.add_argument("--tokens-per-pass", type=int, default=4096, help="halved until a pass fits [default: 4096]")
+        precisions = ["float32", "bfloat16", "float16"]
+        one.add_argument("--precision", choices=precisions, help="of matrix products [default: the device's fastest]")
+        help_text = "use torch.compile [default: with CUDA, if Triton is installed]"
+        one.add_argument("--compile", action=argparse.BooleanOptionalAction, help=help_text)
     return parser
 
 
@@ -71,7 +78,13 @@ def _keywords(words: list[str]) -> dict[str, Any]:
 def _finetune(arguments: argparse.Namespace, others: list[str]) -> None:
     from driftless import _finetune
 
-    _finetune.run(arguments, _device(arguments.device), _keywords(others))
+    _finetune.run(arguments, _settings(arguments), _keywords(others))
+
+
+def _settings(arguments: argparse.Namespace) -> "Settings":
+    from driftless._steps import Settings
+
+    return Settings(_device(arguments.device), arguments.tokens_per_pass, arguments.precision, arguments.compile)
 
 
 def _device(name: str | None) -> torch.device:
@@ -86,12 +99,12 @@ def _device(name: str | None) -> torch.device:
 def _join(arguments: argparse.Namespace, others: list[str]) -> None:
     from driftless import _language
 
-    device, options = _device(arguments.device), {"dir": arguments.dir, "proxy": arguments.proxy, "script": True}
+    settings, options = _settings(arguments), {"dir": arguments.dir, "proxy": arguments.proxy, "script": True}
     member = Member(Group(), lambda: _opening.join(arguments.invitation, options, others))
     try:
         if not member.has_ended:
-            print(f"training {member.description['name']} on {device}; `driftless status` shows the progress")
-            _language.train(member, device, arguments.tokens_per_pass)
+            print(f"training {member.description['name']} on {settings.device}; `driftless status` shows the progress")
+            _language.train(member, settings)
     except BaseException as error:
         member.close(error)
         raise

@@ -1,7 +1,13 @@
-"""Reads a LoRA session's frozen base model, whose matrices may be quantized (docs/reference/language-models.md)."""
+"""Keeps a LoRA session's frozen base model in its file's precision (docs/reference/language-models.md)."""
+
+from typing import Any
 
 import torch
-from safetensors.torch import load_file
+from safetensors import safe_open
+from torch import nn
+from transformers.pytorch_utils import Conv1D
+
+from driftless._errors import DriftlessError
 
 # The values that share a scale.
 _BLOCK = 64
@@ -11,16 +17,74 @@ _NEGATIVE = [-1.0, -0.6961928, -0.52507305, -0.3949175, -0.28444138, -0.18477343
 _LEVELS = [*_NEGATIVE, 0.0, 0.0795803, 0.1609302, 0.2461123, 0.33791524, 0.44070983, 0.562617, 0.72295684, 1.0]
 
 
-def read_base(path: str, shapes: dict[str, torch.Size]) -> dict[str, torch.Tensor]:
-    """The file's tensors. Quantized ones are expanded to float32, with the given shapes."""
-    tensors = load_file(path)
-    for name, shape in shapes.items():
-        if (scales := tensors.pop(name + _SCALES, None)) is None:
-            continue
-        codes = tensors[name]
-        if codes.dtype == torch.int8:
-            levels = codes / 127
-        else:
-            levels = torch.tensor(_LEVELS)[torch.stack([codes >> 4, codes & 15], dim=1).flatten().int()]
-        tensors[name] = (levels[: shape.numel()] * scales.repeat_interleave(_BLOCK)[: shape.numel()]).view(shape)
-    return tensors
+class FrozenLinear(nn.Module):
+    """A linear layer that widens its matrix only while it multiplies, once in each direction."""
+
+    def __init__(
+        self, layer: Any, values: torch.Tensor, scales: torch.Tensor | None, bias: torch.Tensor | None
+    ) -> None:
+        super().__init__()
+        self._shape, self._is_transposed = layer.weight.shape, isinstance(layer, Conv1D)
+        self._values, self._scales, self._bias = values, scales, bias
+        # The two levels of each byte.
+        self._pairs = torch.cartesian_prod(*[torch.tensor(_LEVELS, device=values.device)] * 2)
+
+    def matrix(self, dtype: torch.dtype) -> torch.Tensor:
+        """(outputs, inputs)"""
+        values = self._values
+        if self._scales is not None:
+            levels = values / 127 if values.dtype == torch.int8 else self._pairs.index_select(0, values.flatten().int())
+            if missing := len(self._scales) * _BLOCK - levels.numel():
+                levels = nn.functional.pad(levels.flatten(), (0, missing))
+            values = levels.view(-1, _BLOCK).mul_(self._scales[:, None]).flatten()[: self._shape.numel()]
+        matrix = values.to(dtype).view(self._shape)
+        return matrix.T if self._is_transposed else matrix
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        if torch.is_autocast_enabled(x.device.type):
+            x = x.to(torch.get_autocast_dtype(x.device.type))
+        product: torch.Tensor = _Product.apply(x, self)
+        return product if self._bias is None else product + self._bias.to(x.dtype)
+
+
+class _Product(torch.autograd.Function):
+    """Autograd itself would keep the widened matrix for the backward pass."""
+
+    @staticmethod
+    def forward(ctx: Any, x: torch.Tensor, layer: FrozenLinear) -> torch.Tensor:
+        ctx.layer = layer
+        return x @ layer.matrix(x.dtype).T
+
+    @staticmethod
+    def backward(ctx: Any, gradient: torch.Tensor) -> tuple[torch.Tensor, None]:
+        return gradient @ ctx.layer.matrix(gradient.dtype), None
+
+
+def load_base(model: Any, path: str, device: torch.device) -> None:
+    """Fills a model that has adapters and no values yet. The file's tensors go to the device one at a time."""
+    with safe_open(path, framework="pt") as file:
+        names, loaded = set(file.keys()), dict[str, torch.Tensor]()
+        embedding = next(name for name, one in model.named_modules() if one is model.get_input_embeddings())
+
+        def stored(name: str) -> torch.Tensor:
+            is_tied = name == "lm_head.weight" and model.config.tie_word_embeddings
+            name = f"{embedding}.weight" if is_tied else name
+            if name not in names:
+                raise DriftlessError(f"the session's base model lacks {name}, which transformers expects")
+            if name not in loaded:
+                loaded[name] = file.get_tensor(name).to(device)
+            return loaded[name]
+
+        for place, module in list(model.named_modules()):
+            name, is_adapter = place.replace(".base_layer", ""), ".lora_" in place
+            if isinstance(module, (nn.Linear, Conv1D)) and not is_adapter:
+                scales = stored(f"{name}.weight{_SCALES}").float() if f"{name}.weight{_SCALES}" in names else None
+                bias = None if module.bias is None else stored(f"{name}.bias")
+                model.set_submodule(place, FrozenLinear(module, stored(f"{name}.weight"), scales, bias))
+                continue
+            is_table = isinstance(module, nn.Embedding)
+            for own, empty in list(module.named_parameters(recurse=False)):
+                values = torch.zeros(empty.shape, device=device) if is_adapter else stored(f"{name}.{own}")
+                setattr(module, own, nn.Parameter(values if is_table else values.float(), requires_grad=is_adapter))
+            if is_table:
+                module.register_forward_hook(lambda _, __, rows: rows.float())

@@ -3,7 +3,9 @@
 The trained parameters are not part of it. A script that comes back starts from the session's.
 """
 
+import copy
 import os
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
@@ -30,16 +32,36 @@ class Checkpoint:
         self._path, self._group, self._optimizers = folder / "checkpoint.pt", group, optimizers
         self._parameters, self._model = parameters, parameters.model
         self.others: list[Stateful] = []
+        self._writing: threading.Thread | None = None
 
     def save(self) -> None:
+        """Copies the state, and writes it while training goes on."""
+        self.wait()
         state = {
             "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
-            "buffers": {name: gathered(buffer).cpu() for name, buffer in persistent_buffers(self._model).items()},
-            "frozen": {name: gathered(one).cpu() for name, one in self._parameters.changed_frozen().items()},
-            "others": [other.state_dict() for other in self.others],
+            "buffers": {name: self._copy(buffer) for name, buffer in persistent_buffers(self._model).items()},
+            "frozen": {name: self._copy(one) for name, one in self._parameters.changed_frozen().items()},
+            "others": copy.deepcopy([other.state_dict() for other in self.others]),
         }
+        if self._group.rank == 0:
+            self._writing = threading.Thread(target=self._write, args=[state], name="checkpoint")
+            self._writing.start()
+
+    def wait(self) -> None:
+        """Waits until the latest checkpoint is on disk."""
+        if self._writing is not None:
+            self._writing.join()
+
+    def _copy(self, value: Any) -> Any:
+        if not isinstance(value, torch.Tensor):
+            return copy.deepcopy(value)
+        tensor = gathered(value)
         if self._group.rank != 0:
-            return
+            return None
+        # A subclass, such as a quantized moment, may not copy itself in `to`.
+        return tensor.clone() if tensor.is_cpu else tensor.cpu()
+
+    def _write(self, state: dict[str, Any]) -> None:
         temporary = self._path.with_suffix(".tmp")
         try:
             with temporary.open("wb") as file:
@@ -47,7 +69,7 @@ class Checkpoint:
                 file.flush()
                 os.fsync(file.fileno())
             temporary.replace(self._path)
-        except (OSError, RuntimeError) as error:
+        except Exception as error:
             temporary.unlink(missing_ok=True)
             logger.warning("cannot save %s, and the previous checkpoint is kept: %s", self._path, error)
 
@@ -87,15 +109,9 @@ class Checkpoint:
         )
 
     def _whole_state(self, optimizer: torch.optim.Optimizer) -> dict[str, Any]:
-        def whole(value: Any) -> Any:
-            if not isinstance(value, torch.Tensor):
-                return value
-            tensor = gathered(value)
-            return tensor.cpu() if self._group.rank == 0 else None
-
         saved = optimizer.state_dict()
-        state = {index: {key: whole(value) for key, value in one.items()} for index, one in saved["state"].items()}
-        return {**saved, "state": state, "type": type(optimizer).__name__}
+        state = {index: {key: self._copy(value) for key, value in one.items()} for index, one in saved["state"].items()}
+        return {**copy.deepcopy({**saved, "state": None}), "state": state, "type": type(optimizer).__name__}
 
 
 def _is_scheduler(other: Stateful) -> bool:

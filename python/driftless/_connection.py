@@ -3,17 +3,19 @@
 import contextlib
 import json
 import os
-import select
 import socket
 import weakref
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import torch
 
 from driftless._errors import DriftlessError
 
-VERSION = 1
+VERSION, REVISION = 1, 2
+# Windows has none. Its node listens on the loopback interface instead.
+HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 _open: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
 
@@ -23,28 +25,45 @@ def _close_in_child() -> None:
         connection.close()
 
 
-os.register_at_fork(after_in_child=_close_in_child)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_in_child)
 
 
 def _bytes_of(values: torch.Tensor) -> memoryview:
     return values.numpy().data.cast("B")
 
 
+def _loopback_of(folder: Path, session: str) -> Any:
+    for path in folder.glob(f"sessions/{session}*/trainer/loopback.json"):
+        return json.loads(path.read_bytes())
+    raise DriftlessError("this node runs the session without a script; end it with `driftless stop`")
+
+
 class Connection:
     """Exchanges lines of JSON and raw tensors. Reading raises EOFError once the node is gone."""
 
-    def __init__(self, path: str, session: str) -> None:
-        self._socket = socket.socket(socket.AF_UNIX)
+    def __init__(self, status: dict[str, Any], folder: Path) -> None:
+        """Attaches to the session of a data folder, of which `driftless status` has said this."""
+        self._socket = socket.socket(socket.AF_UNIX if HAS_UNIX_SOCKETS else socket.AF_INET)
         self._buffer = bytearray()
         _open.add(self._socket)
+        request = {"v": 1, "command": "attach", "session": status["session"]}
         try:
-            self._socket.connect(path)
-        except OSError as error:
+            if HAS_UNIX_SOCKETS:
+                self._socket.connect(status["socket"])
+            else:
+                loopback = _loopback_of(folder, status["session"])
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                self._socket.connect(("127.0.0.1", loopback["port"]))
+                request["secret"] = loopback["secret"]
+        except BaseException as error:
             self.close()
-            raise EOFError from error
-        self.send({"v": 1, "command": "attach", "session": session})
+            if isinstance(error, OSError):
+                raise EOFError from error
+            raise
+        self.send(request)
         self.description: dict[str, Any] = self.receive(lambda: None)
-        if self.description.get("version") != VERSION:
+        if self.description.get("version") != VERSION or self.description.get("revision", 1) < REVISION:
             self.close()
             mismatch = "the running node is from another release of Driftless; end it with `driftless stop`"
             raise DriftlessError(self.description.get("error", mismatch))
@@ -57,14 +76,15 @@ class Connection:
 
     def receive(self, while_waiting: Callable[[], None]) -> dict[str, Any]:
         """Returns the next message, and calls `while_waiting` about once a second until then."""
-        readable = select.poll()
-        readable.register(self._socket, select.POLLIN)
         while (end := self._buffer.find(b"\n")) < 0:
-            if readable.poll(1000):
-                chunk = bytearray(1 << 16)
+            chunk = bytearray(1 << 16)
+            self._socket.settimeout(1)
+            try:
                 self._buffer += chunk[: self._read(memoryview(chunk))]
-            else:
+            except TimeoutError:
                 while_waiting()
+            finally:
+                self._socket.settimeout(None)
         message: dict[str, Any] = json.loads(self._buffer[:end])
         del self._buffer[: end + 1]
         return message

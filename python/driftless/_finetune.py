@@ -11,15 +11,14 @@ from typing import Any, NamedTuple
 
 import torch
 from peft import LoraConfig, get_peft_model
-from torch.nn.utils.rnn import pad_sequence
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 from driftless._errors import DriftlessError
 from driftless._peer import create, join
 from driftless._program import error_in, flags, program
+from driftless._steps import IGNORED, Sequences, Settings, Steps, adamw
 
 _UNLEARNED = 1 << 31
-_IGNORED = -100
 _LONGEST_CONTEXT = 2048
 # The most sequences that the validation loss is measured on.
 _VALIDATED = 64
@@ -35,7 +34,10 @@ class _Dataset(NamedTuple):
 
 def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context: int) -> Iterator[dict[str, Any]]:
     """The samples as the program reads and tokenizes them. Its notes go to the terminal."""
-    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+", errors="replace") as notes:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as notes,
+    ):
         tokenizer.save_pretrained(folder)
         config.save_pretrained(folder)
         options = {"dir": arguments.dir, "from": folder, "context": context, "column": arguments.column}
@@ -66,26 +68,20 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
     return _Dataset(training, validation, bool(answers[0]))
 
 
-def _batch(sequences: list[torch.Tensor]) -> dict[str, torch.Tensor]:
-    """Padding follows the text, so causal attention needs no mask."""
-    tokens = pad_sequence(sequences, batch_first=True, padding_value=-_UNLEARNED).long()
-    return {"input_ids": tokens % _UNLEARNED, "labels": tokens.masked_fill(tokens < 0, _IGNORED)}
-
-
-def _loss(model: Any, batch: dict[str, torch.Tensor]) -> torch.Tensor:
-    device = model.device
-    with torch.autocast(device.type, torch.bfloat16, enabled=device.type == "cuda" and torch.cuda.is_bf16_supported()):
-        loss: torch.Tensor = model(**{name: one.to(device) for name, one in batch.items()}, use_cache=False).loss
-    return loss
+def _batch(samples: list[torch.Tensor]) -> Sequences:
+    return [(one[:-1].long() % _UNLEARNED, one[1:].long().masked_fill(one[1:] < 0, IGNORED)) for one in samples]
 
 
 @torch.no_grad()
-def _validate(model: Any, sequences: list[torch.Tensor], when: str) -> None:
+def _validate(model: Any, steps: Steps, samples: list[torch.Tensor], when: str) -> None:
     model.eval()
-    counted = [(_loss(model, _batch([one])).item(), int((one[1:] >= 0).sum())) for one in sequences[:_VALIDATED]]
-    if counted:
-        mean = sum(loss * count for loss, count in counted) / sum(count for _, count in counted)
-        print(f"validation loss {when}: {mean:.4f}", flush=True)
+    total, count = 0.0, 0
+    for inputs, targets in _batch(samples[:_VALIDATED]):
+        logits = steps.logits(inputs[None])[0]
+        total += torch.nn.functional.cross_entropy(logits, targets.to(logits.device), reduction="sum").item()
+        count += int((targets >= 0).sum())
+    if count:
+        print(f"validation loss {when}: {total / count:.4f}", flush=True)
     model.train()
 
 
@@ -109,21 +105,22 @@ def _load(arguments: argparse.Namespace, device: torch.device) -> tuple[Any, Any
         raise DriftlessError(f"transformers cannot load {name} as a causal language model: {error}") from error
 
 
-def run(arguments: argparse.Namespace, device: torch.device, options: dict[str, Any]) -> None:
+def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, Any]) -> None:
     """Trains until the session ends, and saves the model. `options` are further ones of `create` or `join`."""
     out = arguments.out or f"{arguments.name or 'finetuned'}-model"
     if os.path.exists(out) and not arguments.out:
         raise DriftlessError(f"{out} exists; name it with --out to replace its model, or name another folder")
-    model, tokenizer = _load(arguments, device)
+    model, tokenizer = _load(arguments, settings.device)
     positions = getattr(model.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
     context = arguments.context or min(positions, _LONGEST_CONTEXT)
     data = _dataset(_samples(arguments, tokenizer, model.config, context), context)
     if rank := arguments.lora:
         model = get_peft_model(model, LoraConfig(r=rank, lora_alpha=2 * rank, target_modules="all-linear"))
-    _validate(model, data.validation, "before")
+    steps = Steps(model, settings)
+    _validate(model, steps, data.validation, "before")
     trained = [tensor for tensor in model.parameters() if tensor.requires_grad]
     peak = arguments.learning_rate or (2e-4 if rank else 5e-5)
-    optimizer = torch.optim.AdamW(trained, lr=peak, weight_decay=0.01)
+    optimizer = adamw(trained, settings.device, lr=peak, weight_decay=0.01)
     options = {**options, "dir": arguments.dir}
     if arguments.join:
         peer = join(arguments.join, model, optimizer, **options)
@@ -135,16 +132,11 @@ def run(arguments: argparse.Namespace, device: torch.device, options: dict[str, 
             print(f"invitation: {peer.invitation}", flush=True)
         for batch in peer.batches(data.training, collate_fn=_batch):
             optimizer.param_groups[0]["lr"] = peak * _rate(peer.progress)
-            loss = _loss(model, batch)
-            optimizer.zero_grad()
-            loss.backward()
-            torch.nn.utils.clip_grad_norm_(trained, 1.0)
-            optimizer.step()
-            peer.step(loss)
+            peer.step(steps.take(batch, [optimizer], clip=1.0))
     if not peer.is_complete:
         print("the session has stopped on this peer; the same command resumes")
         return
-    _validate(model, data.validation, "after")
+    _validate(model, steps, data.validation, "after")
     (model.merge_and_unload() if rank else model).save_pretrained(out)
     tokenizer.save_pretrained(out)
     print(f"the session is complete with digest {peer.digest}, and its model is in {out}")

@@ -1,8 +1,10 @@
 """What the callbacks have in common. Their framework runs the loop and loads the data."""
 
+import contextlib
 import os
+import re
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -13,8 +15,11 @@ from driftless import _peer
 from driftless._errors import DriftlessError
 from driftless._loader import sampler_of
 from driftless._optimizers import Optimizers
+from driftless._validation import Report
 
 Self = TypeVar("Self", bound="Callback")
+# The usual names of validation metrics, such as eval_loss or val/acc.
+_METRIC = "(eval|val|valid|validation)[_/.-]?({})(_epoch)?"
 
 
 @dataclass(frozen=True)
@@ -45,6 +50,8 @@ class Callback:
         self.peer: _peer.Peer | None = None
         self._steps: Iterator[object] = iter(())
         self._has_step = False
+        self._validation = contextlib.ExitStack()
+        self._report: Report | None = None
 
     @classmethod
     def create(cls: type[Self], name: str, *, private: bool = True, **options: Any) -> Self:
@@ -77,6 +84,7 @@ class Callback:
     def __exit__(self, *exception: Any) -> None:
         if self.peer is not None:
             self.peer.__exit__(*exception)
+        self._end_validation()
 
     def _open(self, run: Run) -> _peer.Peer:
         self.peer = peer = self._open_peer(run)
@@ -100,9 +108,36 @@ class Callback:
         return self._has_step
 
     def _step(self, loss: torch.Tensor | float) -> bool:
+        self._end_validation()
         if self.peer is not None and self._has_step:
             self.peer.step(loss)
         return self._wait()
+
+    def _begin_validation(self) -> None:
+        """The model keeps the certified weights until the next step, so that the framework also saves those."""
+        if self.peer is not None and self._report is None:
+            self._report = self._validation.enter_context(self.peer.validate())
+            self._has_step &= not self.peer._is_closed
+
+    def _end_validation(self) -> None:
+        self._report = None
+        self._validation.close()
+
+    def _report_metrics(self, metrics: Mapping[str, Any], dataset: object) -> None:
+        if self.peer is None or self._report is None:
+            return
+
+        def metric(name: str) -> float | None:
+            values = (value for key, value in metrics.items() if re.fullmatch(_METRIC.format(name), key, re.IGNORECASE))
+            return next(map(float, values), None)
+
+        loss, accuracy = metric("loss"), metric("acc|accuracy")
+        if loss is None:
+            self.peer._warn("no metric has a name such as val_loss or eval_loss, so the session gets none")
+            return
+        # Without a length, a site cannot show that its metrics are about enough records to leave it.
+        samples = max(1, len(dataset)) if isinstance(dataset, Sized) else 1
+        self._report(loss, samples=samples, accuracy=accuracy if accuracy is not None and 0 <= accuracy <= 1 else None)
 
 
 def _reseed(sampler: Any, seed: int) -> bool:

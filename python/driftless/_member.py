@@ -1,5 +1,7 @@
 """This script as a member of a session: it carries out the node's commands between its training steps."""
 
+import contextlib
+import os
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -10,13 +12,14 @@ from safetensors import safe_open
 from safetensors.torch import save_file
 
 from driftless._checkpoint import Checkpoint
-from driftless._connection import Connection
+from driftless._connection import REVISION, Connection
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._node import Node
 from driftless._opening import Opened
-from driftless._parameters import Parameters, fingerprint, read, write
+from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
+from driftless._staging import Staging
 
 # A GradScaler skips single steps. This many in a row are worth a warning.
 MAX_SKIPPED_STEPS = 20
@@ -46,7 +49,7 @@ class Member:
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
         """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
-        self._parameters, self._fresh = parameters, optimizers
+        self._parameters, self._staging, self._fresh = parameters, Staging(parameters), optimizers
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
             parameters.arrange(self.description)
@@ -60,32 +63,38 @@ class Member:
             save_file(tensors, path.with_suffix(".new"), metadata=tied or None)
             path.with_suffix(".new").replace(path)
 
-    def begin(self, rows: int, lookahead: int) -> None:
-        """Loads the checkpoint, and tells the node that this script can train."""
+    def begin(self, rows: int, lookahead: int, obeys_limits: bool = False) -> None:
+        """Loads the checkpoint, and tells the node that this script can train.
+
+        If it `obeys_limits`, the node counts this process's CPU time and memory as its own.
+        """
         if self.has_begun or self.has_ended:
             return
         self.resumed = self.checkpoint.load()
         self.has_begun = True
-        self._send({"ranks": self.group.size, "rows": rows, "lookahead": lookahead})
+        pid = os.getpid() if obeys_limits else None
+        self._send({"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": REVISION, "pid": pid})
 
     def next_order(self) -> dict[str, Any] | None:
         """Serves the node until it wants training steps. Returns None once the session has ended."""
+        order, is_written = self._serve_until("train")
+        if order is not None and is_written:
+            self._parameters.remember_statistics()
+        return order and self._accept(order)
+
+    def _serve_until(self, last: str) -> tuple[dict[str, Any] | None, bool]:
+        """Returns the `last` command unless the session has ended, and whether the parameters were changed."""
         is_written = False
         while not self.has_ended:
             command = self.group.lead(lambda: self._receive(self._next_command))
             match command["command"]:
-                case "train":
-                    if is_written:
-                        self._parameters.remember_statistics()
-                    return self._accept(command)
+                case kind if kind == last:
+                    return command, is_written
                 case "read":
                     self.unsent_steps *= command["start"] > 0
-                    for tensor, part in self._parameters.pieces(command["start"], command["end"]):
-                        self._send(read(tensor, part))
-                case "write":
-                    self._parameters.prepare_to_write()
-                    for tensor, part in self._parameters.pieces(command["start"], command["end"]):
-                        write(tensor, part, self._payload(part.stop - part.start, torch.float32))
+                    self._staging.read(command["start"], command["end"], self._send)
+                case "write" | "add" as kind:
+                    self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")
                     is_written = True
                 case "save":
                     self.checkpoint.save()
@@ -94,7 +103,25 @@ class Member:
                     self.has_ended, self.is_complete = True, command["complete"]
                     if command["error"]:
                         raise DriftlessError(command["error"])
-        return None
+                    if not self.is_complete and self.group.rank == 0:
+                        self.node.explain_stop()
+        return None, is_written
+
+    def borrow(self) -> Callable[[], None]:
+        """Within an order, loads the certified parameters. Returns a function that puts this peer's own back."""
+        put_back = self._parameters.keep()
+        self._send({"request": "borrow"})
+        self._serve_until("validate")
+
+        def give_back() -> None:
+            put_back()
+            self._send({"request": "return"})
+
+        return give_back
+
+    def report(self, loss: float, accuracy: float | None, samples: int) -> None:
+        """Sends the metrics of the borrowed parameters."""
+        self._send({"request": "report", "loss": loss, "accuracy": accuracy, "samples": samples})
 
     def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
         self.description["stop_at"] = order.get("stop_at", self.description["stop_at"])
@@ -104,7 +131,8 @@ class Member:
         for scale in self._scales:
             scale.factor = order.get("rate_factor", 1.0)
         if "tokens" in order:
-            order["tokens"] = self._payload(order["tokens"], torch.int32)
+            order["tokens"] = torch.empty(order["tokens"], dtype=torch.int32, device="cpu")
+            self._fill(order["tokens"])
         if self.group.rank == 0:
             self.node.note_progress()
         return order
@@ -120,6 +148,7 @@ class Member:
             self._parameters.repair_statistics()
             means = means.where(means.isfinite(), self._last_loss)
         self._last_loss = float(means[-1])
+        self._send({"request": "losses"})
         self._send(means)
 
     def _count_skipped(self, losses: torch.Tensor) -> None:
@@ -146,12 +175,10 @@ class Member:
         except EOFError:
             raise self.node.failure() from None
 
-    def _payload(self, length: int, dtype: torch.dtype) -> torch.Tensor:
-        values = torch.empty(length, dtype=dtype, device="cpu")
+    def _fill(self, values: torch.Tensor) -> None:
         if self.group.rank == 0:
             self._receive(lambda connection: connection.fill(values))
         self.group.broadcast(values)
-        return values
 
     def end_for_all(self) -> None:
         """Ends the session for all members, and waits until they have its last block."""
@@ -175,6 +202,8 @@ class Member:
         try:
             if self.has_begun and not self.has_ended and can_save:
                 self.checkpoint.save()
+            if self.has_begun:
+                self.checkpoint.wait()
         finally:
             if self._connection is not None:
                 self._connection.close()
@@ -198,7 +227,8 @@ class Member:
         At the start, frozen tensors also get back the values that an earlier run has given them.
         """
         parent = self.node.folder if self.group.rank == 0 else None
-        with tempfile.TemporaryDirectory(dir=parent) as folder:
+        # Windows cannot delete a file that is open.
+        with tempfile.TemporaryDirectory(dir=parent) as folder, contextlib.ExitStack() as files:
             path = Path(folder, "model.safetensors")
 
             def export() -> tuple[str, dict[str, list[int]]]:
@@ -213,11 +243,11 @@ class Member:
             parameters, own = self._parameters, self._parameters.exchanged()
             parameters.check({name: shapes[name] for name in parameters.trained if name in shapes}, parameters.frozen)
             parameters.prepare_to_write()
-            file: Any = safe_open(path, framework="pt") if self.group.rank == 0 else None
+            file: Any = files.enter_context(safe_open(path, framework="pt")) if self.group.rank == 0 else None
             for name, tensor in (own if is_final else own | parameters.fixed).items():
                 if shapes.get(name) == list(tensor.shape):
                     empty = torch.empty(0 if file else tensor.shape, dtype=tensor.dtype, device="cpu")
-                    values = file.get_tensor(name).to(tensor.dtype) if file else empty
+                    values = file.get_tensor(name).to(tensor.dtype, copy=True) if file else empty
                     self.group.broadcast(values)
                     if name in own or fingerprint(values) != parameters.frozen[name]:
                         write(tensor, slice(None), values.reshape(-1))

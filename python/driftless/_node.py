@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from driftless._connection import Connection
+from driftless._connection import HAS_UNIX_SOCKETS, Connection
 from driftless._errors import DriftlessError, logger
 from driftless._program import error_in, flags, program, run
 
@@ -46,6 +46,7 @@ class Node:
         # Nor can they see its environment, and a proxy's URL may have a password.
         proxies = [word for word in arguments if word.startswith("--proxy=") and word != "--proxy=env"]
         environment = os.environ | ({"DRIFTLESS_PROXY": proxies[-1].partition("=")[2]} if proxies else {})
+        environment |= {} if HAS_UNIX_SOCKETS else {"DRIFTLESS_SCRIPTS_OVER_TCP": "1"}
         arguments = ["--proxy=env" if word in proxies else word for word in arguments]
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._log.open("ab") as log:
@@ -57,6 +58,7 @@ class Node:
                 stderr=log,
                 env=environment,
                 start_new_session=True,
+                creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
             )
         assert self._process.stdin is not None
         with contextlib.suppress(BrokenPipeError), self._process.stdin as stdin:
@@ -70,7 +72,7 @@ class Node:
             status = self.status()
             if status is not None and "socket" in status:
                 try:
-                    return Connection(status["socket"], self.session)
+                    return Connection(status, self.folder)
                 except EOFError:
                     pass
                 except DriftlessError:
@@ -111,6 +113,13 @@ class Node:
             self._explained = (time.monotonic(), wait.get("matter", wait["what"]))
             if self._explained[1] != cause:
                 logger.warning("%s", "\n  - ".join([f"waiting: {wait['what']}", *wait.get("advice", [])]))
+
+    def explain_stop(self) -> None:
+        """Says so if one of the machine's limits has taken the session offline."""
+        while (status := self.status()) and status["state"] == "saving a checkpoint":
+            time.sleep(_POLL_SECONDS)
+        if status and status["state"].startswith("offline"):
+            logger.warning("%s", "\n  - ".join([status["wait"]["what"], *status["wait"]["advice"]]))
 
     def failure(self) -> DriftlessError:
         """The error of a node that has gone away."""

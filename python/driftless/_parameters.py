@@ -265,6 +265,21 @@ class Parameters:
                 yield tensor, slice(start - offset, last - offset)
             start, index = last, index + 1
 
+    def keep(self) -> Callable[[], None]:
+        """Copies the exchanged tensors to the host, and returns a function that puts them back."""
+        self.prepare_to_write()
+        tensors = self.exchanged()
+        kept = {name: tensors[name].detach().to("cpu", copy=True) for name in self._names}
+
+        @torch.no_grad()
+        def put_back() -> None:
+            self.prepare_to_write()
+            tensors = self.exchanged()
+            for name, values in kept.items():
+                tensors[name].copy_(values.to(tensors[name].device))
+
+        return put_back
+
     def prepare_to_write(self) -> None:
         _reshard(self.model)
 
@@ -281,14 +296,15 @@ def _is_used(name: str) -> bool:
     return ".original_module." not in name
 
 
-def read(tensor: torch.Tensor, part: slice) -> torch.Tensor:
-    return gathered(tensor).reshape(-1)[part].to("cpu", torch.float32).contiguous()
-
-
 @torch.no_grad()
-def write(tensor: torch.Tensor, part: slice, values: torch.Tensor) -> None:
+def write(tensor: torch.Tensor, part: slice, values: torch.Tensor, adds: bool = False) -> None:
+    """Replaces a part of the flattened tensor by these values, or `adds` them to it."""
     whole = gathered(tensor).contiguous()
-    whole.view(-1)[part].copy_(values)
+    target = whole.view(-1)[part]
+    if adds and target.dtype == torch.float32:
+        target.add_(values.to(target.device))
+    else:
+        target.copy_(target + values.to(target.device) if adds else values)
     if is_sharded(tensor) or not tensor.is_contiguous():
         tensor.copy_(sharded_like(tensor, whole))
 

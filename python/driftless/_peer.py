@@ -1,5 +1,6 @@
 """`create`, `join`, and the `Peer` that they return."""
 
+import contextlib
 import itertools
 import math
 import os
@@ -23,6 +24,7 @@ from driftless._optimizers import Optimizers, rates_of, settings_of, without_wra
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
+from driftless._validation import Report
 
 
 def create(
@@ -106,6 +108,8 @@ class Peer:
         self._losses: list[torch.Tensor] = []
         self._schedules: list[Schedule] = []
         self._warned: set[str] = set()
+        # While the model has the certified weights, this puts the peer's own back.
+        self._give_back: Callable[[], None] | None = None
         self._rows, self._first_rates = 0, rates_of(optimizers)
         self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
         self._member = member = Member(group, open_session)
@@ -159,7 +163,8 @@ class Peer:
             return
         self._is_closed, member = True, self._member
         Peer._open = {key: peer for key, peer in Peer._open.items() if peer is not self}
-        is_replaced = self._taken > 0 and not self._is_in_step and self._version != self._parameters.version()
+        is_stepping, self._give_back = self._is_in_step and self._give_back is None, None
+        is_replaced = self._taken > 0 and not is_stepping and self._version != self._parameters.version()
         for schedule in self._schedules:
             schedule.remove()
         if error is None and not member.has_ended:
@@ -324,6 +329,7 @@ class Peer:
         """Reports that the latest batch has been trained on, and its loss."""
         if not self._is_in_step:
             raise DriftlessError("call peer.step(loss) exactly once for each batch")
+        self._check_own_weights()
         self._parameters.check_frozen()
         value = gathered(loss) if isinstance(loss, torch.Tensor) else torch.tensor(loss, device="cpu")
         if value.numel() != 1:
@@ -338,6 +344,42 @@ class Peer:
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
 
+    @contextlib.contextmanager
+    def validate(self) -> Iterator[Report]:
+        """Gives the model the latest certified weights for a block of code, and then this peer's own again.
+
+        It yields a function for their metrics, which `driftless status` shows. Before and after the training loop the
+        model has certified weights anyway, and metrics are not recorded.
+        """
+        self._check_own_weights()
+        if self._member.has_begun and not self._is_closed:
+            self._borrow()
+        report = Report(self._member.report if self._give_back else lambda *_: None)
+        try:
+            yield report
+        finally:
+            report._expire()
+            if self._give_back is not None:
+                self._give_back()
+                self._give_back, self._version = None, self._parameters.version()
+
+    def _borrow(self) -> None:
+        """The node listens to a script only while it waits for its steps."""
+        if self._steps or self._take_order():
+            try:
+                self._give_back = self._member.borrow()
+            except BaseException as error:
+                # The connection may be in the middle of a message.
+                self._close(error)
+                raise
+        self._version = self._parameters.version()
+        if self._member.has_ended:
+            self.close()
+
+    def _check_own_weights(self) -> None:
+        if self._give_back is not None:
+            raise DriftlessError("inside `with peer.validate()`, a script cannot train or validate again")
+
     def _paced(self, rows: int, lookahead: int, is_one_epoch: bool = False) -> Iterator[Indices]:
         if rows < 1:
             raise DriftlessError("the dataset is empty")
@@ -349,6 +391,7 @@ class Peer:
         self._rows, self._is_in_step, epoch = rows, False, None
         self._member.begin(rows, lookahead)
         while not self._is_closed:
+            self._check_own_weights()
             if self._is_in_step:
                 raise DriftlessError("call peer.step(loss) after each batch, before the next one is loaded")
             if not self._steps and not self._take_order():

@@ -17,7 +17,7 @@ def program() -> str:
     # The first name is the wheel's, and the second that of an install from source.
     found = (one for name in ("driftless-train", "driftless") for one in importlib.metadata.distributions(name=name))
     files = (file for one in found for file in one.files or [])
-    installed = (shutil.which(str(file.locate())) for file in files if file.name == "driftless")
+    installed = (shutil.which(str(file.locate())) for file in files if file.name in ("driftless", "driftless.exe"))
     path = next(filter(None, installed), None) or shutil.which("driftless")
     if path is None:
         raise DriftlessError("the `driftless` program was not found; reinstall this package with pip")
@@ -46,7 +46,11 @@ def error_in(stderr: str) -> str | None:
 def run(*arguments: str) -> Any:
     """Runs a command and returns its JSON result."""
     done = subprocess.run(
-        [program(), "--json", *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace"
+        [program(), "--json", *arguments],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        encoding="utf-8",
+        errors="replace",
     )
     if done.returncode != 0:
         raise DriftlessError(error_in(done.stderr) or f"the `driftless` program exited with code {done.returncode}")

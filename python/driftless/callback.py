@@ -16,6 +16,7 @@ _NEARLY_DONE = 0.8
 class DriftlessCallback(Callback, TrainerCallback):
     """Exchanges updates between the Trainer's steps, and stops it at the session's end. The Trainer loads the data.
 
+    Its evaluations see the certified weights, and their loss and accuracy go to the session.
     Use it in a `with` block around `trainer.train()`, so that an exception closes it.
     """
 
@@ -47,6 +48,21 @@ class DriftlessCallback(Callback, TrainerCallback):
             # The best model can only be chosen among those that were evaluated and saved.
             control.should_evaluate |= args.load_best_model_at_end and args.eval_strategy == "steps"
             control.should_save |= args.save_strategy == "steps"
+        self._before_evaluation(control)
+
+    def on_epoch_end(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
+        self._before_evaluation(control)
+
+    def _before_evaluation(self, control: TrainerControl) -> None:
+        if control.should_evaluate:
+            self._begin_validation()
+            control.should_training_stop |= not self._has_step
+
+    def on_evaluate(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
+        self._report_metrics(kw["metrics"], getattr(kw.get("eval_dataloader"), "dataset", None))
+
+    def on_step_begin(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
+        self._end_validation()
 
     def on_log(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         # Callbacks do not see the loss of a step, so the node shows the one that was logged last.

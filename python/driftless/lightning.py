@@ -39,6 +39,17 @@ class DriftlessCallback(Callback, lightning.Callback):
             loss = (outputs or {}).get("loss", 0.0) * trainer.accumulate_grad_batches
             trainer.should_stop |= not self._step(loss)
 
+    def on_validation_start(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
+        if self._has_step:
+            self._begin_validation()
+            trainer.should_stop |= not self._has_step
+
+    def on_validation_end(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
+        self._report_metrics(trainer.callback_metrics, getattr(trainer.val_dataloaders, "dataset", None))
+
+    def on_train_batch_start(self, trainer: lightning.Trainer, pl_module: Any, batch: Any, batch_idx: int) -> None:
+        self._end_validation()
+
     def on_train_end(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
         self.__exit__(None, None, None)
 

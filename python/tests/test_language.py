@@ -107,3 +107,13 @@ def test_packed_rows_are_split_where_their_flags_say():
     row = [first | 1, unlearned | 2, 3, 4, unlearned | 5, first | 6, unlearned | 7, first | 8, 9, unlearned | first]
     found = [(inputs.tolist(), targets.tolist()) for inputs, targets in _sequences(torch.tensor([row]))]
     assert found == [([1, 2, 3], [-100, 3, 4]), ([8], [9])]
+
+
+def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog):
+    creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--forever", "--least-step", 20_000)
+    # The node needs far less than this, and a process with PyTorch and transformers needs more.
+    command(folders[1], "set", "--memory", "300MB")
+    assert join_with_pytorch(folders[1], invitation) == 0
+    assert "but the limit is 300" in caplog.text
+    creator.terminate()
+    creator.communicate()

@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Time;
-use driftless_protocol::session::contribute::worker::Work;
+use driftless_protocol::session::contribute::worker::{Work, WorkDone};
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::follow::catch_up::AssembleJob;
 use driftless_protocol::{Hash, PeerKey};
@@ -27,6 +28,8 @@ pub(crate) enum Scheduled {
     Timer { peer: usize, life: u32, at: Time },
     /// An engine command finishes.
     Work { peer: usize, life: u32, work: Work },
+    /// An encoding finishes beside the engine.
+    Encoded { peer: usize, life: u32, slot: Slot, done: WorkDone },
     /// A candidate state is computed.
     Compute { peer: usize, life: u32, job: Box<CandidateJob> },
     /// A snapshot is put together.
@@ -61,6 +64,7 @@ impl Scheduled {
             Scheduled::Deliver { to, bytes, .. } => (2, *to, Cow::Borrowed(&**bytes)),
             Scheduled::Timer { peer, .. } => (3, *peer, nothing),
             Scheduled::Work { peer, .. } => (4, *peer, nothing),
+            Scheduled::Encoded { peer, .. } => (17, *peer, nothing),
             Scheduled::Compute { peer, .. } => (5, *peer, nothing),
             Scheduled::Assemble { peer, .. } => (6, *peer, nothing),
             Scheduled::Arrive { to, root, .. } => (7, *to, Cow::Borrowed(&root.0)),

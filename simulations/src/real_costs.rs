@@ -1,6 +1,7 @@
 //! What a scenario with `real-costs` charges besides training and blobs. The times are those of one core of a 2 GHz Xeon.
 
 use driftless_presets::crowd::muon_tokens;
+use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
@@ -10,9 +11,11 @@ use crate::engine::EngineKind;
 use crate::transfers::Transfer;
 use crate::world::World;
 
-/// The nanoseconds per value for which encoding and merging block training.
+/// The nanoseconds per value in which the training thread copies a fragment and applies its correction, and in which another
+/// thread encodes it.
+const COPYING: u64 = 1;
+const MERGING: u64 = 2;
 const ENCODING: u64 = 15;
-const MERGING: u64 = 8;
 /// The nanoseconds of an exact mean, per value of the state and per byte of an update.
 const OUTER_STEP: u64 = 15;
 const UPDATE_BYTE: u64 = 45;
@@ -35,11 +38,19 @@ impl World {
     pub(crate) fn exchange_work(&self, work: &Work) -> Span {
         let (fragment, nanoseconds) = match work {
             _ if !self.has_real_costs() => return Span::ZERO,
-            Work::Encode { slot, .. } => (usize::from(slot.stream), ENCODING),
+            Work::Encode { slot, .. } => (usize::from(slot.stream), COPYING),
             Work::Merge { fragment, .. } | Work::Rebase { fragment, .. } => (*fragment, MERGING),
             _ => return Span::ZERO,
         };
         Span(self.charter.lengths[fragment] as u64 * nanoseconds / 1000)
+    }
+
+    /// The time that the rest of an encoding for this slot takes beside training.
+    pub(crate) fn encoding_time(&mut self, slot: Slot) -> Span {
+        match self.has_real_costs() {
+            true => Span(self.charter.lengths[usize::from(slot.stream)] as u64 * ENCODING / 1000),
+            false => self.steps.around(self.encoding.unwrap_or_default(), 1000),
+        }
     }
 
     /// The time of an exact mean. That of an encoded one is charged in every simulation.

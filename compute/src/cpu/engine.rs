@@ -212,6 +212,17 @@ impl CpuEngine {
         self.parameters[range].copy_from_slice(values);
     }
 
+    /// As [`Engine::add`](crate::Engine::add).
+    pub(crate) fn add(&mut self, ranges: &[Range<usize>], mut values: &[f32]) {
+        for range in ranges {
+            let part = values.split_off(..range.len()).expect("as many values as the ranges have");
+            self.parameters[range.clone()]
+                .iter_mut()
+                .zip(part)
+                .for_each(|(parameter, value)| *parameter += value);
+        }
+    }
+
     /// Sets the frozen base model of LoRA adapters, in the engine's tensor order.
     ///
     /// # Panics

@@ -38,6 +38,8 @@ pub(crate) struct Gpu {
     pub(super) memory: Mutex<Memory>,
     /// The values that were written since writing last waited for the GPU.
     pub(super) staged: AtomicUsize,
+    /// The buffer in the host's pinned memory through which values were last read.
+    pub(super) staging: Mutex<Option<wgpu::Buffer>>,
     pub(super) counter: OnceLock<Counter>,
     /// The first error. The driver reports it to a callback, and callers that wait for results find it here.
     failure: Arc<Mutex<Option<String>>>,
@@ -113,6 +115,7 @@ impl Gpu {
             tiles: Mutex::default(),
             memory: Mutex::default(),
             staged: AtomicUsize::new(0),
+            staging: Mutex::default(),
             counter: OnceLock::new(),
             failure,
             #[cfg(test)]

@@ -124,17 +124,17 @@ impl Exchange {
         Ok(bytes)
     }
 
-    /// `theta <- alpha theta + (1 - alpha) outer` for the parameters at these places.
+    /// `theta <- alpha theta + beta outer` for the parameters at these places.
     pub(super) fn merge(
         &self,
         gpu: &Gpu,
         parameters: &Array,
         places: impl Iterator<Item = Range<usize>>,
         outer: &[f32],
-        alpha: f32,
+        [alpha, beta]: [f32; 2],
     ) {
         let kernel = Kernel::new("merge", &[shaders::MERGE]);
-        let kernel = kernel.with_float("ALPHA", alpha);
+        let kernel = kernel.with_float("ALPHA", alpha).with_float("BETA", beta);
         let buffers = [&self.outer, &self.theta].map(Array::all);
         let mut places = Places::new(places);
         for outer in outer.chunks(self.outer.len()) {
@@ -210,7 +210,7 @@ mod tests {
         let (theta, outer) = (random(1, 20_000), random(2, 9_001));
         let there = array(&theta);
         let places = [10_000..16_000, 100..200, 300..3_201];
-        Exchange::new(gpu(), 4_096).merge(gpu(), &there, places.iter().cloned(), &outer, 0.25);
+        Exchange::new(gpu(), 4_096).merge(gpu(), &there, places.iter().cloned(), &outer, [0.25, 0.75]);
         let mut expected = theta;
         for (place, outer) in places.into_iter().flatten().zip(&outer) {
             expected[place] = 0.25 * expected[place] + 0.75 * outer;

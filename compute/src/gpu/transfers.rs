@@ -2,6 +2,7 @@
 
 use super::{Array, Gpu, GpuError};
 use std::ops::Range;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 /// The most values of one piece: 64 MiB.
@@ -86,7 +87,9 @@ impl Gpu {
         let size = into.len() as u64 + 4;
         let descriptor =
             wgpu::BufferDescriptor { label: Some("read"), size, usage, mapped_at_creation: false };
-        let staging = self.device.create_buffer(&descriptor);
+        let unused = || self.staging.lock().unwrap_or_else(PoisonError::into_inner);
+        let staging = unused().take().filter(|staging| staging.size() >= size);
+        let staging = staging.unwrap_or_else(|| self.device.create_buffer(&descriptor));
         let mut encoder = self.device.create_command_encoder(&wgpu::CommandEncoderDescriptor::default());
         let (counter, mut at) = (self.counter(), 0);
         let pieces = pieces.iter().map(|piece| (array.locate(piece.start), 4 * piece.len() as u64));
@@ -99,14 +102,17 @@ impl Gpu {
             self.queue.submit([encoder.finish()]);
             *submitted
         };
-        staging.map_async(wgpu::MapMode::Read, .., |_| ());
+        staging.map_async(wgpu::MapMode::Read, ..size, |_| ());
         self.wait()?;
-        let mapped = staging.get_mapped_range(..).map_err(|error| self.lost(&error.to_string()))?;
+        let mapped = staging.get_mapped_range(..size).map_err(|error| self.lost(&error.to_string()))?;
         let (values, finished) = mapped.split_at(into.len());
         if finished != expected.to_le_bytes() {
             return Err(self.lost("the driver ended some work before it was finished"));
         }
         into.copy_from_slice(values);
+        drop(mapped);
+        staging.unmap();
+        *unused() = Some(staging);
         Ok(())
     }
 }

@@ -197,6 +197,23 @@ impl Compute {
     }
 }
 
+/// What a volunteer should know if PyTorch is probably faster than the built-in engine on this GPU. That is so on NVIDIA's, whose
+/// matrix units it uses in full.
+pub(crate) fn pytorch_advice(gpu: &str) -> Option<String> {
+    ["nvidia", "geforce", "quadro", "tesla"].iter().any(|name| gpu.to_lowercase().contains(name)).then(|| {
+        "PyTorch trains a language model an estimated 2 to 3 times as fast on an NVIDIA GPU. To use it, install the Python package, \
+         run `pip install torch numpy safetensors accelerate peft transformers`, and join with `python -m driftless join INVITATION`"
+            .into()
+    })
+}
+
+/// The name of the first real GPU, or of the maker of one that has no Vulkan driver.
+pub(crate) fn gpu_name() -> Option<String> {
+    hardware_gpu()
+        .map(|gpu| gpu.name)
+        .or_else(|| Path::new("/dev/nvidiactl").exists().then(|| "NVIDIA".into()))
+}
+
 /// The first GPU that is not a software renderer.
 fn hardware_gpu() -> Option<Adapter> {
     if !may_have_gpu() {
@@ -233,6 +250,15 @@ pub fn cores() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pytorch_is_advised_for_nvidia_alone() {
+        let names =
+            ["NVIDIA GeForce RTX 3060", "Tesla T4", "AMD Radeon RX 7800 XT (RADV NAVI32)", "Apple M2"];
+        let is_advised =
+            |name| pytorch_advice(name).is_some_and(|advice| advice.contains("python -m driftless join"));
+        assert_eq!(names.map(is_advised), [true, true, false, false]);
+    }
 
     #[test]
     fn devices_and_shares_are_read_back_as_they_are_written() {

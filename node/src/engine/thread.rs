@@ -1,14 +1,16 @@
-//! Runs the engine on its own thread, so that training and networking never block each other.
+//! Runs the engine on its own thread, so that training and networking never block each other. What an encoding or a checkpoint
+//! can do without the engine gets a further thread.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
+use std::thread::{JoinHandle, Scope};
 use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::model::layout::LayoutError;
-use driftless_protocol::session::contribute::worker::{Engine, Work, WorkDone};
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Remainder, Work, WorkDone};
 use driftless_protocol::session::event::Input;
+use driftless_protocol::session::extended::ExtendedInput;
 use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;
@@ -28,6 +30,8 @@ pub(crate) fn slow_down(step: Duration) {
 pub struct ComputeWorker {
     jobs: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
+    /// The results of the commands' remainders.
+    finished: mpsc::Receiver<ExtendedInput>,
 }
 
 impl ComputeWorker {
@@ -37,24 +41,43 @@ impl ComputeWorker {
         charter: &Charter,
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
-        ComputeWorker::start_for(Arc::default(), engine, charter, answers)
+        // The caller could not receive the result of a remainder.
+        Ok(ComputeWorker::spawn(Gate::new(engine, charter, Arc::default())?, answers, None))
     }
 
-    /// Starts the thread for any engine, behind the privacy gate of `site`.
+    /// Starts the thread for any engine, behind the privacy gate of `site`. The session also needs the inputs from
+    /// [`ComputeWorker::finished`].
     pub(crate) fn start_for(
         site: Arc<Site>,
         engine: impl Engine + Send + 'static,
         charter: &Charter,
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
-        let gate = Gate::new(engine, charter, site)?;
-        let (jobs, receiver) = sync_channel(1);
+        // Each fragment and a checkpoint may have a remainder.
+        Ok(ComputeWorker::spawn(Gate::new(engine, charter, site)?, answers, Some(charter.lengths.len() + 1)))
+    }
+
+    fn spawn(
+        gate: Gate<impl Engine + Send + 'static>,
+        answers: mpsc::Sender<Input>,
+        remainders: Option<usize>,
+    ) -> ComputeWorker {
+        let ((jobs, receiver), (results, finished)) =
+            (sync_channel(1), mpsc::channel(remainders.unwrap_or(1)));
+        let results = remainders.map(|_| results);
         let thread = std::thread::Builder::new()
             .name("compute".into())
-            .spawn(move || work(gate, &receiver, &answers))
+            .spawn(move || {
+                std::thread::scope(|scope| work(gate, &receiver, &answers, results.as_ref(), scope))
+            })
             .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
             .ok();
-        Ok(ComputeWorker { jobs: Some(jobs), thread })
+        ComputeWorker { jobs: Some(jobs), thread, finished }
+    }
+
+    /// Waits for the result of a command's remainder.
+    pub(crate) async fn finished(worker: Option<&mut ComputeWorker>) -> Option<ExtendedInput> {
+        worker?.finished.recv().await
     }
 
     /// Sends a command. Returns false if the thread has exited.
@@ -74,13 +97,26 @@ impl Drop for ComputeWorker {
     }
 }
 
-fn work(mut gate: Gate<impl Engine>, jobs: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
+fn work<'scope>(
+    mut gate: Gate<impl Engine>,
+    jobs: &Receiver<Work>,
+    answers: &mpsc::Sender<Input>,
+    results: Option<&'scope mpsc::Sender<ExtendedInput>>,
+    scope: &'scope Scope<'scope, '_>,
+) {
     driftless_compute::give_way();
     // A burst includes the wait for its command, in which the rest of the process works.
     let mut burst = Burst::begin();
     while let Ok(work) = jobs.recv() {
         let begun = Instant::now();
-        let done: WorkDone = gate.execute(work, || !answers.is_closed());
+        let is_wanted = || !answers.is_closed();
+        let (done, remainder) = match results {
+            Some(_) => gate.start(work, is_wanted),
+            None => (gate.execute(work, is_wanted), None),
+        };
+        if let Some((remainder, results)) = remainder.zip(results) {
+            finish_beside(remainder, results, scope);
+        }
         if let (WorkDone::Trained(losses), Some(step)) = (&done, LEAST_STEP.get()) {
             std::thread::sleep((*step * losses.len() as u32).saturating_sub(begun.elapsed()));
         }
@@ -90,5 +126,19 @@ fn work(mut gate: Gate<impl Engine>, jobs: &Receiver<Work>, answers: &mpsc::Send
         if answers.blocking_send(Input::WorkDone(done)).is_err() {
             return;
         }
+    }
+}
+
+fn finish_beside<'scope>(
+    remainder: Remainder,
+    results: &'scope mpsc::Sender<ExtendedInput>,
+    scope: &'scope Scope<'scope, '_>,
+) {
+    let slot = remainder.slot();
+    // This fails only if the session has ended.
+    let report = move |done| drop(results.blocking_send(ExtendedInput::Finished(slot, done)));
+    let thread = std::thread::Builder::new().name("exchange".into());
+    if let Err(error) = thread.spawn_scoped(scope, move || report(remainder.finish())) {
+        report(WorkDone::Failed(EngineFailure::Other(format!("cannot start a thread: {error}"))));
     }
 }

@@ -7,7 +7,7 @@ use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::one_byte::Directions;
 use driftless_protocol::planner;
 use driftless_protocol::session::contribute::worker::{
-    self, EngineFailure, Evaluation, Perturbation, Samples,
+    self, EngineFailure, Evaluation, Flush, Perturbation, Samples,
 };
 
 use super::{TrainerEngine, encoding};
@@ -114,6 +114,19 @@ impl worker::Engine for TrainerEngine {
         Ok(())
     }
 
+    fn read_fragment(&mut self, ranges: &[Range<usize>], into: &mut [f32]) -> Result<(), EngineFailure> {
+        // The next step would take longer to get its memory back than a smaller copy does.
+        if 2 * into.len() > self.trainer.engine().parameter_count() {
+            self.trainer.engine_mut().make_room();
+        }
+        self.trainer.engine_mut().read_ranges(ranges, into).map_err(|error| self.failed(error))
+    }
+
+    fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
+        self.trainer.engine_mut().add(ranges, correction);
+        Ok(())
+    }
+
     fn encode(
         &mut self,
         ranges: &[Range<usize>],
@@ -150,13 +163,20 @@ impl worker::Engine for TrainerEngine {
     }
 
     fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
+        let (bytes, flush) = self.start_saving(arrays)?;
+        flush.map_or(Ok(()), |flush| flush()).map(|()| bytes)
+    }
+
+    fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
         let is_large = self.trainer.engine().parameter_count() as u64 >= planner::CHECKPOINTS_IN_FILES;
         let Some(files) = self.files.as_ref().filter(|_| is_large) else {
-            return worker::saved_with(self, arrays);
+            return Ok((worker::saved_with(self, arrays)?, None));
         };
         let mut saved = Ok(());
-        let reference = files.write_with(|put| saved = self.trainer.engine().save_to(put), arrays)?;
-        saved.map(|()| reference).map_err(|error| self.failed(error))
+        let (reference, flush) =
+            files.start_writing(|put| saved = self.trainer.engine().save_to(put), arrays)?;
+        saved.map_err(|error| self.failed(error))?;
+        Ok((reference, Some(Box::new(|| Ok(flush()?)))))
     }
 
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {

@@ -1,7 +1,7 @@
 //! The gate between an engine and its session: clipping, noise, accounting and the audit log.
 //!
 //! A session learns of a site's data only through the results of its orders, and the node has no other way to carry out an order
-//! than [`Gate::execute`]. An engine therefore needs no privacy code of its own and cannot bypass this.
+//! than [`Gate::execute`] and [`Gate::start`]. An engine therefore needs no privacy code of its own and cannot bypass this.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
-    Engine, EngineFailure, Evaluation, Perturbation, Samples, Work, WorkDone, Worker, difference,
+    Engine, EngineFailure, Evaluation, Flush, Perturbation, Remainder, Samples, Work, WorkDone, Worker,
+    difference,
 };
 
 use super::Site;
@@ -39,6 +40,17 @@ impl<E: Engine> Gate<E> {
             charter,
         )?;
         Ok(Gate { worker, site, measured: None })
+    }
+
+    /// Like [`Gate::execute`], but it may leave a remainder for another thread. That would pass no gate, so a site with private
+    /// data or a budget gets none.
+    pub(crate) fn start(
+        &mut self,
+        work: Work,
+        is_wanted: impl Fn() -> bool,
+    ) -> (WorkDone, Option<Remainder>) {
+        let is_guarded = self.site.is_audited() || self.site.budget().is_some();
+        if is_guarded { (self.execute(work, is_wanted), None) } else { self.worker.start(work) }
     }
 
     /// Carries out one order. A full disk delays the result for as long as it `is_wanted`.
@@ -196,6 +208,14 @@ impl<E: Engine> Engine for Noised<E> {
         self.engine.write(range, values)
     }
 
+    fn read_fragment(&mut self, ranges: &[Range<usize>], into: &mut [f32]) -> Result<(), EngineFailure> {
+        self.engine.read_fragment(ranges, into)
+    }
+
+    fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
+        self.engine.add_correction(ranges, correction)
+    }
+
     fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
         self.engine.merge(ranges, outer, alpha)
     }
@@ -218,6 +238,10 @@ impl<E: Engine> Engine for Noised<E> {
 
     fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
         self.engine.save_with(arrays)
+    }
+
+    fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
+        self.engine.start_saving(arrays)
     }
 
     fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {

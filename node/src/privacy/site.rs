@@ -108,6 +108,16 @@ impl Site {
         self.records().into_iter().for_each(|mut records| records.size = Some(size));
     }
 
+    /// Sets the number of records that the next validation metrics are about.
+    pub(crate) fn set_validation_records(&self, count: u64) {
+        if let Some(mut records) = self.records() {
+            // While the size is unknown, no rule applies to updates.
+            let unknown =
+                DatasetSize { training_rows: u64::MAX, training_records: u64::MAX, validation_records: 0 };
+            records.size = Some(DatasetSize { validation_records: count, ..records.size.unwrap_or(unknown) });
+        }
+    }
+
     /// Why the dataset is too small for an update to leave, if it is. Noise protects any number of records.
     pub(super) fn too_few(&self) -> Option<String> {
         let DatasetSize { training_rows: rows, training_records: records, .. } = self.records()?.size?;

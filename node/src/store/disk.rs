@@ -20,6 +20,25 @@ pub(super) struct Disk {
     pub(super) faults: super::tests::Faults,
 }
 
+/// A whole file that is not durable yet.
+pub(super) struct Replacement {
+    file: File,
+    temporary: Temporary,
+    path: PathBuf,
+}
+
+/// The path of a file that is deleted when this is dropped. It is empty once the file has been renamed.
+struct Temporary(PathBuf);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.0.as_os_str().is_empty() {
+            // What stays of the file is removed at the next start.
+            let _ = fs::remove_file(&self.0);
+        }
+    }
+}
+
 impl Disk {
     pub(super) fn write_at(
         &self,
@@ -60,29 +79,34 @@ impl Disk {
         path: &Path,
         write: impl FnOnce(&mut NewFile<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let temporary = temporary_name(path);
-        let written = self.write_new(&temporary, write).and_then(|()| {
-            #[cfg(test)]
-            self.faults.step(path)?;
-            fs::rename(&temporary, path).map_err(|error| StoreError::io(path, error))
-        });
-        if let Err(error) = written {
-            // The failure is what matters; what stays of the file is removed at the next start.
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
-        self.sync_folder(path.parent().unwrap_or(Path::new(".")))
+        self.commit(self.write_replacement(path, write)?)
     }
 
-    fn write_new(
+    /// Writes a file that takes the place of `path` once it is committed.
+    pub(super) fn write_replacement(
         &self,
         path: &Path,
         write: impl FnOnce(&mut NewFile<'_>) -> Result<(), StoreError>,
+    ) -> Result<Replacement, StoreError> {
+        let (temporary, options) =
+            (temporary_name(path), private_file().write(true).create(true).truncate(true).clone());
+        let file = options.open(&temporary).map_err(|error| StoreError::io(&temporary, error))?;
+        let new = Replacement { file, temporary: Temporary(temporary), path: path.to_owned() };
+        write(&mut NewFile { disk: self, file: &new.file, path: &new.temporary.0, length: 0 }).map(|()| new)
+    }
+
+    /// Makes a replacement durable, and gives it its name.
+    pub(super) fn commit(
+        &self,
+        Replacement { file, mut temporary, path }: Replacement,
     ) -> Result<(), StoreError> {
-        let options = private_file().write(true).create(true).truncate(true).clone();
-        let file = options.open(path).map_err(|error| StoreError::io(path, error))?;
-        write(&mut NewFile { disk: self, file: &file, path, length: 0 })?;
-        self.sync(&file, path)
+        self.sync(&file, &temporary.0)?;
+        drop(file);
+        #[cfg(test)]
+        self.faults.step(&path)?;
+        fs::rename(&temporary.0, &path).map_err(|error| StoreError::io(&path, error))?;
+        temporary.0 = PathBuf::new();
+        self.sync_folder(path.parent().unwrap_or(Path::new(".")))
     }
 
     /// Deletes a file; one that is not there is no error. Durable only after `sync_folder`.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use driftless_platform::FileExt;
 
-use super::disk::{Disk, numbered, numbered_path};
+use super::disk::{Disk, Replacement, numbered, numbered_path};
 use super::error::StoreError;
 use super::{checkpoints, plain};
 
@@ -22,6 +22,9 @@ pub(super) const SUFFIX: &str = "engine";
 const REFERENCE: [u8; 8] = *b"drftfile";
 /// The marker of a file that has the method's arrays too.
 const WITH_ARRAYS: [u8; 8] = *b"drftfil2";
+
+/// Makes a written file durable.
+type Commit = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 
 /// Writes and reads engine files.
 #[derive(Debug, Clone)]
@@ -41,8 +44,31 @@ impl EngineFiles {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, save: impl FnOnce(&mut dyn FnMut(&[u8]))) -> Result<Vec<u8>, StoreError> {
+        let (number, file) = self.write_next(save)?;
+        self.disk.commit(file).map(|()| [REFERENCE, number].concat())
+    }
+
+    /// As [`EngineFiles::write`], with the method's arrays. The reference is valid once the returned function has succeeded.
+    pub(crate) fn start_writing(
+        &self,
+        save: impl FnOnce(&mut dyn FnMut(&[u8])),
+        arrays: &[&[f32]],
+    ) -> Result<(Vec<u8>, Commit), StoreError> {
+        let (number, file) = self.write_next(|put| {
+            save(put);
+            arrays.iter().for_each(|array| put(bytemuck::cast_slice(array)));
+            put(hash_of(arrays.iter().copied()).as_bytes());
+        })?;
+        let disk = self.disk.clone();
+        Ok(([WITH_ARRAYS, number].concat(), Box::new(move || disk.commit(file))))
+    }
+
+    fn write_next(
+        &self,
+        save: impl FnOnce(&mut dyn FnMut(&[u8])),
+    ) -> Result<([u8; 8], Replacement), StoreError> {
         let number = checkpoints::next(&self.folder)?;
-        self.disk.replace_by(&self.path(number), |file| {
+        let file = self.disk.write_replacement(&self.path(number), |file| {
             let mut written = Ok(());
             save(&mut |part| {
                 if written.is_ok() {
@@ -51,22 +77,7 @@ impl EngineFiles {
             });
             written
         })?;
-        Ok([REFERENCE, number.to_le_bytes()].concat())
-    }
-
-    /// As [`EngineFiles::write`], with the method's arrays.
-    pub(crate) fn write_with(
-        &self,
-        save: impl FnOnce(&mut dyn FnMut(&[u8])),
-        arrays: &[&[f32]],
-    ) -> Result<Vec<u8>, StoreError> {
-        let mut reference = self.write(|put| {
-            save(put);
-            arrays.iter().for_each(|array| put(bytemuck::cast_slice(array)));
-            put(hash_of(arrays.iter().copied()).as_bytes());
-        })?;
-        reference[..WITH_ARRAYS.len()].copy_from_slice(&WITH_ARRAYS);
-        Ok(reference)
+        Ok((number.to_le_bytes(), file))
     }
 
     /// The engine's part of a checkpoint, if it is in a file of its own.
@@ -84,7 +95,7 @@ impl EngineFiles {
         self.open_marked(part, &REFERENCE)
     }
 
-    /// Opens the file that a reference of [`EngineFiles::write_with`] names. Its arrays have these lengths.
+    /// Opens the file that a reference of [`EngineFiles::start_writing`] names. Its arrays have these lengths.
     pub(crate) fn open_with(&self, part: &[u8], lengths: &[usize]) -> Result<Option<EngineFile>, StoreError> {
         let Some(mut file) = self.open_marked(part, &WITH_ARRAYS)? else { return Ok(None) };
         let path = file.path.clone();

@@ -78,8 +78,10 @@ impl EventFile {
         }
     }
 
-    pub(crate) fn validation(&mut self, tokens: u64, loss: f64) {
-        self.add(tokens, &[("loss/validation", loss as f32)]);
+    pub(crate) fn validation(&mut self, tokens: u64, loss: f64, accuracy: Option<f32>) {
+        let scalars =
+            [Some(("loss/validation", loss as f32)), accuracy.map(|share| ("accuracy/validation", share))];
+        self.add(tokens, &scalars.into_iter().flatten().collect::<Vec<_>>());
     }
 
     fn add(&mut self, tokens: u64, scalars: &[(&str, f32)]) {

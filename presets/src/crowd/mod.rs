@@ -2,6 +2,7 @@
 //! that reach a loss soonest with the expected peers and links.
 
 mod fast_rounds;
+mod scripts;
 mod search;
 mod short_rounds;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan};
 
+pub(crate) use scripts::{script_rounds, with_best_codec};
 pub(crate) use search::Search;
 pub use training::set_training;
 pub use worth::Worth;

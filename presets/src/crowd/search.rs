@@ -7,7 +7,7 @@ use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};
 use driftless_protocol::method::codec::{Codec, Ternary};
 use driftless_protocol::method::{Combine, EncodedMean, Method, StreamingDiLoCo, TernLoCo};
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::{Circumstances, Peers, Plan, has_fast_voters};
+use driftless_protocol::planner::{Circumstances, Peers, Plan, blocked_seconds, has_fast_voters};
 
 use super::training::set_crowd_training;
 use super::worth::Workload;
@@ -225,7 +225,10 @@ impl Search {
         let (mut period, mut best) = (point.fragments, None::<Choice>);
         loop {
             let choice = self.estimate(point, period);
-            let needed = (f64::from(choice.plan.steps) / choice.plan.pace.utilization).round() as u32;
+            // No period is long enough to end the time for which copies block training.
+            let blocked = if self.crowd.counts_optimizer { blocked_seconds(&choice.manifest) } else { 0.0 };
+            let needed =
+                ((choice.plan.pace.period - blocked) * choice.around.steps_per_second).round() as u32;
             if needed > period && period < longest {
                 period = needed.min(longest);
             } else if let Some(best) = best.take_if(|best| best.merit() >= choice.merit()) {

@@ -3,9 +3,12 @@
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::model::ExternalShape;
 use driftless_protocol::planner::{Circumstances, Peers, plan};
 
 use super::Crowd;
+use crate::external;
 use crate::presets::Overrides;
 use crate::settings::{ExpectedPeers, Requested, Settings, Start, decide};
 
@@ -55,4 +58,34 @@ fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
     assert!(features.seats == 4 && features.fast_voters && features.fast_rounds.is_some(), "{even:?}");
     // The same work in fewer, larger shares makes longer runs of steps.
     assert!(machines(&uneven) > machines(&even));
+}
+
+/// What `driftless.create` gets for a script of this size, whose four peers share a dataset.
+fn script(parameters: u64, peers: ExpectedPeers) -> Manifest {
+    let shape = ExternalShape { parameters, creator_group_size: 1 };
+    let mut preset = external::preset(shape, Overrides::default()).unwrap();
+    (preset.method, preset.training.budget_tokens) = (external::for_crowd(&preset.method, 4), 5_000_000);
+    let (founder, data) = (PeerKey::default(), Data::Indexed { samples_per_epoch: 1, start_with: 1 });
+    let mut draft = preset.manifest(Committee::Elected { founder }, data);
+    let mut extensions = draft.extensions();
+    (draft.admission, extensions.outer_gain) = (Admission::Invitation { issuer: founder }, true);
+    draft.set_extensions(extensions);
+    decide(draft, &Requested::new(Start::Script, Overrides::default(), peers)).manifest
+}
+
+#[test]
+fn a_script_gets_a_coarser_codec_where_the_links_limit_its_rounds() {
+    let bits = |manifest: &Manifest| manifest.method.usual_bytes(4096) as f64 / 512.0;
+    let home = ExpectedPeers { steps_per_second: Some(10.0), ..Default::default() };
+    let fibre = ExpectedPeers { peer_up: Some(Rate::UNLIMITED), peer_down: Some(Rate::UNLIMITED), ..home };
+    let [small, large, on_fibre] =
+        [script(100_000, home), script(124_000_000, home), script(124_000_000, fibre)];
+    assert!(
+        bits(&large) < 1.0 && [bits(&small), bits(&on_fibre)] == [1.25; 2],
+        "{:?}",
+        [&small, &large, &on_fibre].map(bits)
+    );
+    // Copies of 7 ns per parameter take at most a twentieth of a round.
+    let times = [small, large].map(|manifest| manifest.features().timed_rounds.unwrap().time.0 / 100_000);
+    assert_eq!(times, [5, 173]);
 }

@@ -12,7 +12,9 @@ const BETA1: f32 = 0.6;
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;
 /// Beyond this many peers the momentum falls, until there are four times as many.
-const SMALL_CROWD: f64 = 16.0;
+pub(super) const SMALL_CROWD: f64 = 16.0;
+/// The outer steps by which a large crowd trains ahead, for each round of delay.
+const LOOKAHEAD: f32 = 1.15;
 /// Shorter runs get no higher learning rate than one of this many steps.
 const FEWEST_STEPS: f64 = 150.0;
 
@@ -60,7 +62,8 @@ pub(super) fn set_crowd_training(manifest: &mut Manifest, steps: f64, peers: u32
     let between = |small: f64, large: f64| small + largeness * (large - small);
     manifest.training.learning_rate = rounded(between(1.0, 0.7) * f64::from(manifest.training.learning_rate));
     let mut extensions = manifest.extensions();
-    extensions.muon_momentum = Some(rounded(between(0.95, 0.88)));
+    extensions.muon_momentum = Some(rounded(between(0.95, 0.92)));
+    extensions.lookahead = Some(LOOKAHEAD);
     extensions.beta1 = Some(rounded(between(BETA1.into(), 0.3)));
     manifest.set_extensions(extensions);
 }

@@ -6,10 +6,14 @@
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::planner::{Circumstances, Plan, has_fast_voters};
 
+use super::training::SMALL_CROWD;
+
 /// Training in this many steps takes twice the tokens of training in very many.
 const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
+/// With fewer rounds than this, each missing one costs more.
+const SHORT_RUN: f64 = 200.0;
 /// The largest sessions with which the estimate has been compared, as parameters and peers.
 const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
 /// No measured session had fewer rounds than this.
@@ -71,7 +75,11 @@ impl Worth {
         // Below a fifth of a bit, the residual holds an update back for so long that more rounds of fewer bits gain nothing.
         let codecs = bits.min(1.5).powf(-0.45) * (0.2 / bits).max(1.0).sqrt() * (1.0 + coarseness);
         let crowding = (1.0 - 1.0 / peers).powi(3) * (peers / 16.0).max(1.0).powf(0.2);
-        let excess = 70.0 * crowding * codecs * (1.0 + 0.4 * delay) / rounds.powf(0.8)
+        // A large crowd's lookahead makes up for its delay.
+        let lateness = if selected > SMALL_CROWD { 0.9 } else { 1.0 + 0.4 * delay };
+        // In a short run, the residuals never catch up.
+        let shortness = (SHORT_RUN / rounds).max(1.0).powf(0.8);
+        let excess = 70.0 * crowding * codecs * lateness * shortness / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
         // Even exact and immediate means fall short of one optimizer on all gradients, the more so the fewer steps each peer takes.
         let steps = tokens / (peers * batch);

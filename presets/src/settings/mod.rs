@@ -121,6 +121,9 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     wait_for_sites(&mut draft, requested);
     let mut settings = match requested.is_for_crowd(is_private) {
         true => for_crowd(draft, requested),
+        false if requested.start == Start::Script && draft.extensions().outer_gain => {
+            for_scripts(draft, requested)
+        }
         false => from_presets(draft, requested),
     };
     let manifest = &mut settings.manifest;
@@ -234,6 +237,23 @@ fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
 fn round_time(Plan { pace, blobs, .. }: &Plan) -> Span {
     let exchanges = pace.period.min(pace.exchange * blobs.len() as f64);
     Span::millis((1e3 * (pace.period - exchanges / 8.0)) as u64)
+}
+
+/// The defaults for scripts that share a dataset, whose draft has the method of [`external::for_crowd`].
+fn for_scripts(mut manifest: Manifest, requested: &Requested) -> Settings {
+    // A script's learning rate is that of one process.
+    extend(&mut manifest, |extensions| {
+        (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(external::WARMUP))
+    });
+    seats::arrange(&mut manifest, None);
+    let (around, TimedRounds { time, steps, .. }) =
+        (requested.peers.circumstances(&manifest), crowd::script_rounds(&manifest));
+    set_rounds(&mut manifest, requested, time, steps);
+    // A period that is given leaves the codec nothing to shorten.
+    if manifest.features().timed_rounds.is_some() {
+        manifest = crowd::with_best_codec(&manifest, around);
+    }
+    Settings { manifest, method: MethodName::TernLoCo, around, worth: None, search: None }
 }
 
 fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {

@@ -48,7 +48,7 @@ impl Residual {
         noise: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
-        self.forget_pending();
+        self.sent = None;
         let mut rest = self.added_to(beta, delta);
         let start = out.len();
         codec.encode(&rest, noise, out)?;
@@ -63,22 +63,9 @@ impl Residual {
         delta
     }
 
-    /// Frees the pending residual.
-    pub(crate) fn forget_pending(&mut self) {
-        self.sent = None;
-    }
-
-    /// Computes the pending residual again, from the arguments and the output of [`Residual::encode`].
-    pub(crate) fn recompute_pending(
-        &mut self,
-        beta: f32,
-        delta: Vec<f32>,
-        codec: Codec,
-        sent: &[u8],
-    ) -> Result<&[f32], CodecError> {
-        let mut rest = self.added_to(beta, delta);
-        codec.decode_add(sent, -1.0, &mut rest)?;
-        Ok(self.sent.insert(rest))
+    /// The residual, for a sender that changes it in place.
+    pub(crate) fn values_mut(&mut self) -> &mut [f32] {
+        &mut self.counted
     }
 
     /// Commits the pending residual, because the last contribution was counted.

@@ -5,6 +5,8 @@
 //! order: no fused multiply-add and nothing transcendental, so that all machines agree.
 
 pub mod aggregate;
+#[doc(hidden)]
+pub mod buffers;
 mod capabilities;
 pub(crate) mod chunk_clip;
 pub mod co2;

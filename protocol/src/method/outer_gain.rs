@@ -12,11 +12,12 @@
 use super::aggregate::SHORTEST;
 use super::norm::norm;
 
-/// Lengthens the `mean` of updates whose norms have the mean `length`.
-pub(crate) fn lengthen(mean: &mut [f32], length: f32) {
+/// Lengthens the `mean` of updates whose norms have the mean `length`. During a warm-up, only this `share` of the gain applies.
+pub(crate) fn lengthen(mean: &mut [f32], length: f32, share: Option<f32>) {
     let own = norm(mean);
     if own > SHORTEST && own < length {
         let gain = (length / own).sqrt();
+        let gain = share.map_or(gain, |share| 1.0 + share * (gain - 1.0));
         mean.iter_mut().for_each(|value| *value *= gain);
     }
 }
@@ -26,8 +27,15 @@ mod tests {
     use super::*;
 
     fn lengthened<const N: usize>(mut mean: [f32; N], length: f32) -> [f32; N] {
-        lengthen(&mut mean, length);
+        lengthen(&mut mean, length, None);
         mean
+    }
+
+    #[test]
+    fn halfway_through_a_warm_up_the_gain_is_halfway_from_one() {
+        let mut mean = [1.0 / 16.0; 16];
+        lengthen(&mut mean, 1.0, Some(0.5));
+        assert_eq!(mean, [1.5 / 16.0; 16]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ const LARGE_ROWS: u64 = 1024;
 const MOST_KEPT: u64 = 1 << 28;
 /// The model size from which the engine writes its part of a checkpoint directly to a file.
 pub const CHECKPOINTS_IN_FILES: u64 = 1 << 22;
-/// From this many parameters on, the engine frees its gradient while it encodes, merges or saves.
+/// From this many parameters on, the engine frees its gradient while it saves, or encodes most of the model at once.
 const FREED_FROM: u64 = 1 << 24;
 /// From this many parameters on, a base model's blocks and its head are not mapped at the same time.
 const RELEASED_FROM: u64 = 1 << 30;

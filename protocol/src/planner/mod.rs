@@ -40,6 +40,8 @@ pub use disk::Disk;
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
+#[doc(hidden)]
+pub use pace::blocked_seconds;
 pub use pace::{ON_A_LINE, Pace};
 #[doc(hidden)]
 pub use path::LossyPath;
@@ -241,15 +243,15 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
     plan_with(manifest, around, true)
 }
 
-/// Plans a session whose messages take no bandwidth, as in the simulator.
+/// Plans a session whose messages take no bandwidth and whose exchanges block no training, as in the simulator.
 #[doc(hidden)]
 pub fn plan_of_blobs(manifest: &Manifest, around: &Circumstances) -> Plan {
     plan_with(manifest, around, false)
 }
 
-fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool) -> Plan {
+fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -> Plan {
     if let Some(fast) = manifest.with_fast_rounds().filter(|_| has_fast_voters(manifest, around)) {
-        return plan_with(&fast, around, counts_messages);
+        return plan_with(&fast, around, has_overheads);
     }
     let Peers { contributors, voters, .. } = around.peers;
     assert!((1..=contributors).contains(&voters), "there must be 1 to `contributors` voters");
@@ -277,10 +279,10 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
         _ => deliveries::deliveries(&around.peers, selected),
     };
     let messages = control::messages(manifest, &around.peers, selected);
-    let bytes =
-        |again| if counts_messages { messages.bytes(&around.peers, again) } else { ByRole::default() };
+    let bytes = |again| if has_overheads { messages.bytes(&around.peers, again) } else { ByRole::default() };
     let streams = pace::streams(manifest, &around.peers, selected, &blobs);
-    let once = pace::pace(manifest, around, steps, &streams, &deliveries, &bytes(false));
+    let blocked = if has_overheads { blocked_seconds(manifest) } else { 0.0 };
+    let once = pace::pace(manifest, around, (steps, blocked), &streams, &deliveries, &bytes(false));
     let again = once.exchange > control::RESENT_AFTER;
     let messages = bytes(again);
     let cycle = pace::cycle(around, &streams, &deliveries, &messages).max(once.exchange);
@@ -302,7 +304,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
     };
     let round = f64::from(steps) * tokens * f64::from(selected);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
-    let pace = pace::pace(manifest, around, steps, &streams, &deliveries, &messages);
+    let pace = pace::pace(manifest, around, (steps, blocked), &streams, &deliveries, &messages);
     let roles = ByRole::new(|role| {
         let (blob, message_bytes) = (deliveries.per_peer.of(role), messages.of(role));
         let bytes = Bytes {

@@ -4,7 +4,7 @@
 //! keeps training for `tau + max_overrun` steps without the certificate (for a slot or more if the
 //! window is 2), and contributes to a slot once it is open. This is simulated for some periods, as
 //! `driftless-sim table streaming-diloco-4` does for the paper's methods; the utilization is the
-//! fraction of the time spent training. The CPU time for encoding an update and for an exact mean is not counted.
+//! fraction of the time spent training. Of an exchange's CPU time, only that on the training thread of a member that trains on is counted.
 
 use super::averaging::averaging_time;
 use super::control::MessageBytes;
@@ -45,6 +45,21 @@ const FETCH: f64 = 2.0;
 const VOTES: f64 = 3.0;
 /// The block.
 const BLOCK: f64 = 1.0;
+
+/// The nanoseconds per parameter in which the training thread copies a fragment and applies its correction, on one core of a 2 GHz
+/// Xeon: with the built-in engine, and through a script's socket. `python/benchmarks/blocking.py` measures them.
+const BLOCKING: [f64; 2] = [4.0, 7.0];
+
+/// The seconds of each round in which a member that trains during exchanges takes no steps.
+#[doc(hidden)]
+pub fn blocked_seconds(manifest: &Manifest) -> f64 {
+    let nanoseconds = BLOCKING[usize::from(manifest.model.is_external())];
+    if manifest.trains_during_exchanges() {
+        nanoseconds * manifest.model.parameters() as f64 / 1e9
+    } else {
+        0.0
+    }
+}
 
 /// The number of simulated periods, and how many of them are discarded as warm-up.
 const PERIODS: u32 = 24;
@@ -132,11 +147,12 @@ pub(super) fn cycle(
     streams.iter().map(|stream| exchange(around, stream, deliveries, message_bytes).line).sum()
 }
 
-/// Plans the times of a session whose contributors take `steps` between contributions to a stream.
+/// Plans the times of a session whose contributors take `steps` between contributions to a stream, and are `blocked` for so many
+/// seconds.
 pub(super) fn pace(
     manifest: &Manifest,
     around: &Circumstances,
-    steps: u32,
+    (steps, blocked): (u32, f64),
     streams: &[Stream],
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
@@ -148,7 +164,7 @@ pub(super) fn pace(
     let step = 1.0 / around.steps_per_second;
     let mut method = manifest.method.clone();
     method.set_period(steps);
-    let stride = stride(manifest, around, message_bytes, step, steps);
+    let stride = stride(manifest, around, message_bytes, step, steps) + blocked / f64::from(steps);
     let utilization = play(&method, stride, &exchanges) * step / stride;
     let selected = around.peers.contributors.min(u32::from(manifest.max_contributors));
     let per_step = f64::from(manifest.training.batch) * f64::from(manifest.model.context());

@@ -55,7 +55,7 @@ fn unlimited_links_do_not_delay_training_and_slow_ones_do() {
     for name in MethodName::general().filter(|name| !name.is_fine_tuning()) {
         let manifest = manifest("gpt:small", name);
         let still = Circumstances { latency: Span::ZERO, ..unlimited(8) };
-        assert!((plan(&manifest, &still).pace.utilization - 1.0).abs() < 1e-9, "{name}");
+        assert!((plan_of_blobs(&manifest, &still).pace.utilization - 1.0).abs() < 1e-9, "{name}");
         // The transfer alone takes longer than the steps of a period.
         let slow = around(Peers::all_voting(8), mbit(1), mbit(1));
         let plan = plan(&manifest, &slow);
@@ -105,7 +105,9 @@ fn what_is_not_covered_is_waited_for() {
     manifest.method.set_period(60);
     let Method::StreamingDiLoCo(method) = &mut manifest.method else { panic!("Streaming DiLoCo") };
     method.max_overrun = Overrun::Slot;
-    assert_eq!(plan(&manifest, &around).pace.utilization, 1.0);
+    // Only the copies remain, at 4 ns per parameter.
+    let period = 15.0 + 4e-9 * manifest.model.parameters() as f64;
+    assert!((plan(&manifest, &around).pace.utilization - 15.0 / period).abs() < 1e-9);
 }
 
 #[test]
@@ -203,7 +205,9 @@ fn the_advice_is_the_least_time_to_as_low_a_loss() {
     let plans = |up: u64| -> Vec<(MethodName, Plan)> {
         let around = around(Peers::all_voting(16), mbit(up), mbit(up));
         let around = Circumstances { steps_per_second: 100.0, ..around };
-        MethodName::general().map(|name| (name, plan(&manifest("gpt:gpt2", name), &around))).collect()
+        MethodName::general()
+            .map(|name| (name, plan_of_blobs(&manifest("gpt:gpt2", name), &around)))
+            .collect()
     };
     let chosen = |up: u64| {
         let plans = plans(up);
@@ -232,5 +236,6 @@ fn nothing_is_sent_in_a_session_of_one() {
     let manifest = manifest("gpt:tiny", MethodName::MuLoCo);
     let Plan { roles, pace, .. } = plan(&manifest, &unlimited(1));
     assert_eq!((roles.voter.bytes.blobs_sent, roles.voter.bytes.blobs_received), (0.0, 0.0));
-    assert_eq!((roles.voter.bytes.control_sent, pace.utilization), (0.0, 1.0));
+    assert_eq!(roles.voter.bytes.control_sent, 0.0);
+    assert!((pace.period * (1.0 - pace.utilization) - blocked_seconds(&manifest)).abs() < 1e-9, "{pace:?}");
 }

@@ -7,6 +7,7 @@ use crate::agreed::block::{Change, ChangeRequest, Slot};
 use crate::agreed::limits;
 use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::wire::{self, WireError};
+use crate::session::machines::worker::WorkDone;
 
 /// The tag of all extended messages on the wire, which follows the last one of `Message`.
 const TAG: u32 = 40;
@@ -29,6 +30,8 @@ pub enum ExtendedInput {
     Message(PeerKey, ExtendedMessage),
     /// The owner's user asks for these changes together. A rollback's blob must be in the store.
     Changes(Vec<Change>),
+    /// The remainder of a command to the engine is done: of the encoding for this slot, or else of a checkpoint.
+    Finished(Option<Slot>, WorkDone),
 }
 
 /// An output or event from [`Session::poll_extended`](super::Session::poll_extended). A driver may ignore those that it does not know.

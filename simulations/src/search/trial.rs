@@ -85,6 +85,8 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     let violated = |violation: Violation| Finding::Violation(violation.promise, violation.to_string());
     let impossible = |error: SetupError| Finding::Violation(Promise::Driver, error.to_string());
     let mut world = World::new(draw.setup.clone()).map_err(impossible)?;
+    // In every other simulation, an encoding takes up to two steps beside training.
+    world.encoding = (draw.setup.seed % 2 == 1).then(|| draw.setup.peers[0].step);
     for wish in &draw.wishes {
         world.command(wish.at, wish.peer, wish.command);
     }

@@ -1,6 +1,7 @@
 //! Dispatches each simulation event to its handler.
 
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::state::Array;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::one_byte::Measurement;
@@ -25,6 +26,10 @@ impl World {
             Scheduled::Space(peer) => self.space(peer),
             Scheduled::Wish { peer, command } => self.wish(peer, command),
             Scheduled::Link { a, b } => self.link(a, b),
+            Scheduled::Encoded { peer, .. } if self.peers[peer].held.is_some() => {
+                self.peers[peer].waiting.push_back(happening);
+                Ok(())
+            }
             Scheduled::Deliver { to, .. } | Scheduled::Gossip { to, .. } if self.peers[to].held.is_some() => {
                 if self.peers[to].waiting.len() < NET {
                     self.peers[to].waiting.push_back(happening);
@@ -39,8 +44,18 @@ impl World {
             Scheduled::Input { peer, life, input } if self.lives(peer, life) => self.input(peer, *input),
             Scheduled::Work { peer, life, work } if self.lives(peer, life) => {
                 self.peers[peer].orders -= 1;
-                let done = self.work(peer, work);
+                let done = match self.work(peer, work) {
+                    (done, None) => done,
+                    (done, Some(slot)) => {
+                        let at = self.now + self.encoding_time(slot);
+                        self.schedule(at, Scheduled::Encoded { peer, life, slot, done });
+                        WorkDone::Applied
+                    }
+                };
                 self.input(peer, Input::WorkDone(done))
+            }
+            Scheduled::Encoded { peer, life, slot, done } if self.lives(peer, life) => {
+                self.extended_input(peer, ExtendedInput::Finished(Some(slot), done))
             }
             Scheduled::Compute { peer, life, job } if self.lives(peer, life) => {
                 let id = job.id;
@@ -63,8 +78,16 @@ impl World {
         }
     }
 
-    /// Runs an engine command. Identical replicas are evaluated only once.
-    fn work(&mut self, peer: usize, work: Work) -> WorkDone {
+    /// Runs an engine command. Also returns its slot, if it is an encoding that ends while the engine trains on.
+    fn work(&mut self, peer: usize, work: Work) -> (WorkDone, Option<Slot>) {
+        let is_beside = (self.has_real_costs() || self.encoding.is_some())
+            && self.charter.manifest.trains_during_exchanges();
+        let slot = if let Work::Encode { slot, .. } = &work { Some(*slot) } else { None };
+        (self.execute(peer, work), slot.filter(|_| is_beside))
+    }
+
+    /// Identical replicas are evaluated only once.
+    fn execute(&mut self, peer: usize, work: Work) -> WorkDone {
         let Peer { worker: Some(worker), session, setup, key, .. } = &mut self.peers[peer] else {
             return WorkDone::Failed(EngineFailure::Other("switched off".into()));
         };
@@ -183,6 +206,15 @@ impl World {
         self.drain(peer)
     }
 
+    fn extended_input(&mut self, peer: usize, input: ExtendedInput) -> Result<(), Violation> {
+        self.tell(peer)?;
+        let now = self.peers[peer].clock.local(self.now);
+        if let Some(session) = &mut self.peers[peer].session {
+            session.handle_extended(now, input);
+        }
+        self.drain(peer)
+    }
+
     /// Runs the checks that precede an input to a session.
     fn tell(&mut self, peer: usize) -> Result<(), Violation> {
         let now = self.peers[peer].clock.local(self.now);
@@ -196,13 +228,7 @@ impl World {
         }
         self.peers[to].traffic.messages_received += bytes.len() as u64;
         if let Ok(message) = ExtendedMessage::from_bytes(bytes) {
-            self.tell(to)?;
-            let (now, input) =
-                (self.peers[to].clock.local(self.now), ExtendedInput::Message(self.peers[from].key, message));
-            if let Some(session) = &mut self.peers[to].session {
-                session.handle_extended(now, input);
-            }
-            return self.drain(to);
+            return self.extended_input(to, ExtendedInput::Message(self.peers[from].key, message));
         }
         let message = if reply { Message::from_reply_bytes(bytes) } else { Message::from_bytes(bytes) };
         let undecodable =

@@ -111,6 +111,8 @@ pub struct World {
     pub(crate) checkers: Checkers,
     pub(crate) random: Random,
     pub(crate) steps: Random,
+    /// The usual time of an encoding, if peers train meanwhile even without `real-costs`.
+    pub(crate) encoding: Option<Span>,
     queue: BTreeMap<(Time, u64), Scheduled>,
     next: u64,
     trace: blake3::Hasher,
@@ -186,6 +188,7 @@ impl World {
             evaluated: BTreeMap::new(),
             random: Random::new(setup.seed, "world"),
             steps: Random::new(setup.seed, "steps"),
+            encoding: None,
             queue: BTreeMap::new(),
             next: 0,
             trace: blake3::Hasher::new(),

@@ -6,7 +6,9 @@ use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Method, MethodName, Overrun};
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::planner::{ByRole, Bytes, Circumstances, Line, ON_A_LINE, Peers, Plan, Role, plan};
+use driftless_protocol::planner::{
+    ByRole, Bytes, Circumstances, Line, ON_A_LINE, Peers, Plan, Role, plan, plan_of_blobs,
+};
 use driftless_protocol::session::WRITES_PER_DAY;
 use driftless_sim::engine::{CostModel, EngineKind, LossCurve};
 use driftless_sim::faults::Fault;
@@ -193,7 +195,8 @@ fn on_links(mut setup: Setup, seconds: f64) -> (World, f64) {
     // In the simulator blobs are not asked for, they come: fewer ways than in `node`, so they must be short.
     let latency = Span::millis(1);
     let around = Circumstances { lines: ByRole::new(|_| rates), latency, ..around(peers) };
-    let planned = plan(&terms, &around).pace.utilization;
+    // These simulations charge nothing for copying a fragment.
+    let planned = plan_of_blobs(&terms, &around).pace.utilization;
 
     let line = Access { up: Some(rate), down: Some(rate) };
     let losses = LossCurve::new(&[(0, 1)]).unwrap();

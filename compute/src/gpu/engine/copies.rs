@@ -57,7 +57,17 @@ impl GpuEngine {
 
     /// Merges `theta <- alpha theta + (1 - alpha) outer` in `ranges`, whose values are concatenated in `outer`.
     pub fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) {
-        self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), outer, alpha);
+        self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), outer, [alpha, 1.0 - alpha]);
+    }
+
+    /// As [`Engine::read_ranges`](crate::Engine::read_ranges).
+    pub(crate) fn read_ranges(&self, ranges: &[Range<usize>], into: &mut [f32]) -> Result<(), GpuError> {
+        self.gpu.read_parts(&self.parameters, self.places(ranges), into)
+    }
+
+    /// As [`Engine::add`](crate::Engine::add).
+    pub(crate) fn add(&mut self, ranges: &[Range<usize>], values: &[f32]) {
+        self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), values, [1.0, 1.0]);
     }
 
     /// Where the parameters at these ranges lie.

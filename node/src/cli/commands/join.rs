@@ -16,6 +16,7 @@ use crate::cli::terms::{self, TermsArguments};
 use crate::daemon::host::Host;
 use crate::daemon::saved;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
+use crate::engine::device::{self, Device};
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
 use crate::session::node::{NodeError, private_addresses_note};
@@ -123,6 +124,16 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let mut shown = None;
     if let Some(costs) = costs {
         output.note(&costs.text());
+        let may_use_gpu = !options.script && !options.follow && options.network.device != Some(Device::Cpu);
+        let suits_pytorch =
+            manifest.manifest().model.is_of_texts() && manifest.manifest().method.takes_optimizer_steps();
+        if let Some(advice) = (may_use_gpu && suits_pytorch)
+            .then(device::gpu_name)
+            .flatten()
+            .and_then(|gpu| device::pytorch_advice(&gpu))
+        {
+            output.note(&format!("note: {advice}"));
+        }
         if !options.force {
             costs.check(host.folder(), folder_size(own.path()))?;
         }

@@ -141,7 +141,7 @@ impl Hosted {
             session: &self.id,
             memory: self.least_memory,
             writes_per_day: self.writes_per_day,
-            has_script: self.has_script(),
+            has_script: self.has_script() && !driftless_platform::machine::has_companions(),
         }
     }
 

@@ -54,7 +54,8 @@ impl Hosted {
     pub(super) fn validated(&mut self, line: &Line) -> Option<String> {
         self.validation = Some(line.clone());
         let (loss, tokens) = (self.validation_loss()?, self.status()?.status.tokens);
-        self.tensorboard.iter_mut().for_each(|file| file.validation(tokens, loss));
+        let accuracy = if let Report::Validated { accuracy, .. } = line.report { accuracy } else { None };
+        self.tensorboard.iter_mut().for_each(|file| file.validation(tokens, loss, accuracy));
         // The last evaluation has other samples.
         matches!(line.report, Report::Validated { .. }).then(|| self.update_trend(Some(loss)))?
     }

@@ -32,7 +32,7 @@ pub(crate) struct Demand<'a> {
     /// The memory that it cannot train without.
     pub memory: u64,
     pub writes_per_day: Option<u64>,
-    /// A training script counts as another program, so it would pause itself.
+    /// Whether it has a training script that counts as another program, and so would pause itself.
     pub has_script: bool,
 }
 

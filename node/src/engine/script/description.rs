@@ -11,19 +11,23 @@ use driftless_shapes::adamw_of;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::engine::device::Compute;
 use crate::engine::shape_of;
 use crate::engine::tensor_table::{NamedTensor, TensorTable};
 
 /// The version of the messages between node and script.
 const VERSION: u32 = 1;
+/// A revision adds messages, which only a script that names it gets.
+const REVISION: u32 = 2;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Description {
     version: u32,
+    revision: u32,
     name: String,
     session: Hash,
     /// Where the script keeps its checkpoint.
-    folder: PathBuf,
+    pub folder: PathBuf,
     batch: u32,
     /// The length of the shared dataset; `None` if each site has its own.
     samples: Option<u64>,
@@ -34,6 +38,9 @@ pub(crate) struct Description {
     table: TensorTable,
     /// How to build and train a built-in language model; `None` for an external model.
     language: Option<Value>,
+    /// The user's limits on compute.
+    threads: usize,
+    gpu_share: f64,
 }
 
 impl Description {
@@ -41,6 +48,7 @@ impl Description {
     pub(crate) fn of(
         charter: &Charter,
         folder: &Path,
+        compute: &Compute,
         blob: impl Fn(&Hash) -> PathBuf,
     ) -> Result<Description, String> {
         let manifest = &charter.manifest;
@@ -54,6 +62,7 @@ impl Description {
         };
         Ok(Description {
             version: VERSION,
+            revision: REVISION,
             name: manifest.name.clone(),
             session: charter.session,
             folder: absolute(&folder.join("trainer")),
@@ -63,6 +72,8 @@ impl Description {
             stop_at: manifest.stop_at,
             table,
             language,
+            threads: compute.threads,
+            gpu_share: compute.gpu_share.fraction(),
         })
     }
 }

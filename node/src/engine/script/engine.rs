@@ -1,17 +1,21 @@
 //! An engine whose parameters and optimizer are in a script's process.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use driftless_compute::{Corpus, shuffled_index};
-use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::session::contribute::worker::{
+    Engine, EngineFailure, Evaluation, Samples, corrected,
+};
 use driftless_shapes::LearningRates;
 use serde_json::{Value, json};
 
 use super::description::shared_length;
-use super::port::{Script, ScriptPort};
+use super::port::{Ready, Script, ScriptPort};
+use super::validation;
 
 /// What a script gets for each sample.
 pub(crate) enum Batches {
@@ -25,6 +29,8 @@ pub(crate) enum Batches {
 pub(crate) struct ScriptEngine {
     port: Arc<ScriptPort>,
     tensors: Vec<(String, usize, usize)>,
+    /// Where each fragment lies in the flat parameters.
+    fragments: Vec<Vec<Range<usize>>>,
     batches: Batches,
     schedule: LearningRates,
     /// The factor on the learning rates of a script that has its own schedule.
@@ -42,20 +48,24 @@ impl ScriptEngine {
     /// An engine that starts at position `own` if the site has its own data.
     pub(crate) fn new(
         port: Arc<ScriptPort>,
-        manifest: &Manifest,
+        charter: &Charter,
         batches: Batches,
         own: u64,
-    ) -> ScriptEngine {
-        let mut end = 0;
+    ) -> Result<ScriptEngine, LayoutError> {
+        let (manifest, mut end) = (&charter.manifest, 0);
         let tensors = manifest.model.tensors().into_iter().map(|tensor| {
             let length = tensor.len() as usize;
             end += length;
             (tensor.name, end - length, length)
         });
         let (schedule, seed) = (LearningRates::of(manifest), manifest.seed);
-        ScriptEngine {
+        let tensors: Vec<_> = tensors.collect();
+        let places: Vec<_> =
+            tensors.iter().map(|(name, offset, length)| (name.as_str(), *offset, *length)).collect();
+        Ok(ScriptEngine {
             port,
-            tensors: tensors.collect(),
+            fragments: charter.layout.locate(&places)?,
+            tensors,
             batches,
             schedule,
             rate_factor: 1.0,
@@ -63,7 +73,7 @@ impl ScriptEngine {
             shared: shared_length(manifest),
             own,
             latest: (Weak::new(), 0),
-        }
+        })
     }
 
     /// The attached script. A command may have been meant for its predecessor, so a new script can only be written to
@@ -88,7 +98,13 @@ impl ScriptEngine {
         let mut exchange = || -> io::Result<()> {
             script.send(command)?;
             (&script.stream).write_all(payload)?;
-            (&script.stream).read_exact(reply)
+            if command["command"] != "train" || !script.ready.get().is_some_and(Ready::has_second_revision) {
+                return (&script.stream).read_exact(reply);
+            }
+            // The script sends nothing after the losses, so the buffer may be dropped.
+            let (mut requests, state) = (BufReader::new(&script.stream), self.port.outlook().state.take());
+            validation::serve(&self.port, script, &mut requests, state.as_ref(), &self.fragments)?;
+            requests.read_exact(reply)
         };
         exchange().map_err(|error| {
             tracing::debug!(%error, "the training script has disconnected");
@@ -176,6 +192,22 @@ impl Engine for ScriptEngine {
         let script = self.script(values.len())?;
         let command = json!({ "command": "write", "start": range.start, "end": range.end });
         self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
+    }
+
+    fn add_correction(
+        &mut self,
+        ranges: &[Range<usize>],
+        mut correction: &[f32],
+    ) -> Result<(), EngineFailure> {
+        let script = self.script(0)?;
+        if !script.ready.get().is_some_and(Ready::has_second_revision) {
+            return corrected(self, ranges, correction);
+        }
+        ranges.iter().try_for_each(|range| {
+            let command = json!({ "command": "add", "start": range.start, "end": range.end });
+            let values = correction.split_off(..range.len()).unwrap_or_default();
+            self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
+        })
     }
 
     /// The script saves its own state, and loads it before it attaches.

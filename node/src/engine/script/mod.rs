@@ -5,12 +5,16 @@
 //! | file | job |
 //! |---|---|
 //! | `port` | accepts one script at a time, and tells the session when it comes and goes |
+//! | `loopback` | accepts scripts over TCP, where there are no Unix sockets |
 //! | `description` | what a script learns about the session |
 //! | `engine` | turns the engine's calls into commands to the script |
+//! | `validation` | lends a script the certified parameters between its steps, and takes its metrics |
 
 mod description;
 mod engine;
+mod loopback;
 mod port;
+mod validation;
 
 pub(crate) use description::Description;
 pub(crate) use engine::{Batches, ScriptEngine};

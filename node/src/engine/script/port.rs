@@ -2,20 +2,26 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use driftless_platform::machine::Companion;
 use driftless_platform::{BlockingStream, has_hung_up};
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::Session;
 use driftless_protocol::session::event::Input;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::WeakSender;
 
 use super::Description;
+use super::loopback::Loopback;
+use super::validation::Validated;
 
-/// The size limit of a script's first message.
-const MAX_LINE: u64 = 4096;
+/// The size limit of a script's messages.
+pub(super) const MAX_LINE: u64 = 4096;
 /// The most steps whose samples a script is told in advance.
 const MAX_LOOKAHEAD: u64 = 1024;
 /// How long the first message may take to be sent.
@@ -32,6 +38,17 @@ pub(super) struct Ready {
     pub rows: u64,
     /// The number of steps whose samples it prefetches.
     lookahead: u64,
+    /// The highest revision of the messages that it knows, if that is not the first.
+    revision: Option<u32>,
+    /// Its process, if the machine's limits shall cover that.
+    pid: Option<u32>,
+}
+
+impl Ready {
+    /// Whether it adds corrections itself, and makes requests.
+    pub(super) fn has_second_revision(&self) -> bool {
+        self.revision >= Some(2)
+    }
 }
 
 /// The connection to a script.
@@ -41,6 +58,8 @@ pub(super) struct Script {
     pub ready: OnceLock<Ready>,
     /// Whether it has the description. It is locked while that is sent.
     is_described: Mutex<bool>,
+    /// Makes its load count as the node's.
+    process: Mutex<Option<Companion>>,
 }
 
 /// What the session knows about the samples of its latest command, and the engine's calls do not say.
@@ -53,6 +72,8 @@ pub(super) struct Outlook {
     pub upcoming: Vec<u64>,
     /// The session's end, after its owner's changes.
     pub stop_at: Option<u64>,
+    /// The latest certified state, until the command has taken it.
+    pub state: Option<State>,
 }
 
 /// Where scripts attach to a session.
@@ -69,6 +90,8 @@ pub(crate) struct ScriptPort {
     /// Whether the session has ended. It is set and read with `script` locked.
     is_closed: AtomicBool,
     outlook: Mutex<Outlook>,
+    validated: Mutex<Validated>,
+    loopback: Mutex<Option<Loopback>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -95,8 +118,16 @@ impl Script {
 
 impl ScriptPort {
     pub(crate) fn new(description: Description, rows: Option<u64>, inputs: WeakSender<Input>) -> ScriptPort {
-        let (reporting, script, is_closed, outlook) = Default::default();
-        ScriptPort { description, rows, inputs, reporting, script, is_closed, outlook }
+        let (reporting, script, is_closed, outlook, validated, loopback) = Default::default();
+        ScriptPort { description, rows, inputs, reporting, script, is_closed, outlook, validated, loopback }
+    }
+
+    /// Also accepts scripts over TCP, if they cannot use the local socket. They find the address and the `secret` in `folder`.
+    pub(crate) fn listen(self: &Arc<ScriptPort>, folder: &Path, secret: Hash) -> io::Result<()> {
+        *lock(&self.loopback) = Loopback::is_needed()
+            .then(|| Loopback::start(Arc::downgrade(self), folder, secret))
+            .transpose()?;
+        Ok(())
     }
 
     /// Takes over a client of the local socket, unless another script is attached.
@@ -112,7 +143,12 @@ impl ScriptPort {
                         folder"
                 .into());
         }
-        let script = Arc::new(Script { stream, ready: OnceLock::new(), is_described: Mutex::default() });
+        let script = Arc::new(Script {
+            stream,
+            ready: OnceLock::new(),
+            is_described: Mutex::default(),
+            process: Mutex::default(),
+        });
         *current = Some(script.clone());
         let port = self.clone();
         let greeting = std::thread::Builder::new().name("script".into()).spawn(move || {
@@ -137,6 +173,7 @@ impl ScriptPort {
             return Err(io::Error::other("its dataset is empty"));
         }
         script.ready.get_or_init(|| ready);
+        *lock(&script.process) = ready.pid.map(Companion::new);
         let rows = u32::try_from(self.rows.unwrap_or(ready.rows)).unwrap_or(u32::MAX);
         self.report(script, Input::TrainerAttached { ranks: ready.ranks, rows });
         Ok(())
@@ -155,6 +192,7 @@ impl ScriptPort {
     /// Closes a connection that has failed.
     pub(super) fn detach(&self, script: &Arc<Script>) {
         self.report(script, Input::TrainerDetached);
+        *lock(&script.process) = None;
         let _ = script.stream.shutdown(Shutdown::Both);
     }
 
@@ -168,8 +206,13 @@ impl ScriptPort {
         let steps = self.script().and_then(|script| script.ready.get().map(|ready| ready.lookahead));
         let samples_per_step = session.samples_per_step();
         let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
-        *lock(&self.outlook) =
-            Outlook { samples_per_step, wanted, upcoming: session.upcoming_samples(wanted), stop_at };
+        let (upcoming, state) = (session.upcoming_samples(wanted), Some(session.state().clone()));
+        *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, stop_at, state };
+    }
+
+    /// What the script has done besides training.
+    pub(crate) fn validated(&self) -> MutexGuard<'_, Validated> {
+        lock(&self.validated)
     }
 
     pub(super) fn outlook(&self) -> MutexGuard<'_, Outlook> {
@@ -179,6 +222,7 @@ impl ScriptPort {
     /// Tells the script that the session has ended: whether it is complete, or else its error. A script gets either the
     /// description and this message, or neither.
     pub(crate) fn close(&self, is_complete: Result<bool, String>) {
+        *lock(&self.loopback) = None;
         let script = {
             let mut current = lock(&self.script);
             self.is_closed.store(true, Ordering::Relaxed);
@@ -199,7 +243,7 @@ impl ScriptPort {
 
 #[cfg(all(test, unix))]
 mod tests {
-    use std::path::{Path, PathBuf};
+    use std::path::PathBuf;
 
     use driftless_protocol::agreed::charter::Charter;
     use driftless_protocol::agreed::committee::Committee;
@@ -207,6 +251,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::engine::device::Compute;
 
     /// The messages that a script gets if `act` attaches it and closes the port.
     fn received(act: impl FnOnce(&Arc<ScriptPort>, BlockingStream, &BlockingStream)) -> Vec<Value> {
@@ -214,7 +259,8 @@ mod tests {
         let data = Data::Private { max_tokens_per_slot: 1 };
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
-        let description = Description::of(&charter, Path::new("."), |_| PathBuf::new()).unwrap();
+        let description =
+            Description::of(&charter, Path::new("."), &Compute::cpu(1), |_| PathBuf::new()).unwrap();
         let port = Arc::new(ScriptPort::new(description, None, tokio::sync::mpsc::channel(1).0.downgrade()));
         let (ours, theirs) = BlockingStream::pair().unwrap();
         theirs.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

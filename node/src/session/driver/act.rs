@@ -65,6 +65,10 @@ impl Driver {
                 if let Work::Validate { .. } = work {
                     self.validation_begins();
                 }
+                if matches!(work, Work::Validate { .. } | Work::Evaluate { .. } | Work::Save) {
+                    // These need memory of their own.
+                    self.buffers = Default::default();
+                }
                 self.order(work).await?;
             }
             Output::Cancel(roots) => roots.iter().for_each(|root| self.cancel(root)),
@@ -196,7 +200,8 @@ impl Driver {
     }
 
     fn evaluate(&self, job: CandidateJob) {
-        let job = job.on(Threads { count: self.parts.threads, run: in_parallel });
+        let job =
+            job.on(Threads { count: self.parts.threads, run: in_parallel }).reusing(self.buffers.clone());
         let (reader, answers) = (self.parts.reader.clone(), self.answers.clone());
         tokio::task::spawn_blocking(move || {
             let id = job.id;

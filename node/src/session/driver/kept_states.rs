@@ -25,6 +25,8 @@ const MIN_SPACING: u64 = 8;
 const DUE_AFTER: (u64, Duration) = (16, Duration::from_secs(3600));
 /// A state is written only if there is room for this many, because the session's own files come first.
 const ROOM: u64 = 4;
+/// The mean of fewer training losses is too noisy for a warning.
+const MIN_LOSSES: u32 = 32;
 /// A new learning rate shows in the loss after this many rounds.
 const SETTLING_ROUNDS: u64 = 3;
 
@@ -87,6 +89,16 @@ impl Driver {
 
     pub(super) fn validation_begins(&mut self) {
         self.kept.validated = self.would_keep_head().then(|| self.session.state().clone());
+    }
+
+    /// Judges a state by the metrics that a script has reported in this event.
+    pub(super) fn script_validated(&mut self, state: State, event: &Event) {
+        // The best state so far was chosen by the training loss.
+        if !self.has_script_metrics() {
+            self.kept.best_loss = None;
+        }
+        self.kept.validated = self.would_keep_head().then_some(state);
+        self.observe_loss(event);
     }
 
     pub(super) fn observe_loss(&mut self, event: &Event) {
@@ -158,8 +170,9 @@ impl Driver {
     /// Judges the latest older state by the steps that have followed it, if the session has no validation.
     async fn judge_by_training_loss(&mut self) {
         let (charter, (sum, count), height) = (&self.parts.charter, self.kept.losses, self.kept.latest.0);
-        let has_validation =
-            charter.features.validation || self.parts.script.is_none() && !charter.counts_rounds();
+        let has_validation = charter.features.validation
+            || self.has_script_metrics()
+            || self.parts.script.is_none() && !charter.counts_rounds();
         let was_undone = self
             .session
             .state()
@@ -171,7 +184,7 @@ impl Driver {
             return;
         }
         let loss = sum / f64::from(count);
-        let best = self.kept.best_loss.filter(|best| is_spike((*best).into(), loss));
+        let best = self.kept.best_loss.filter(|best| count >= MIN_LOSSES && is_spike((*best).into(), loss));
         if let (false, Some(best)) =
             (std::mem::replace(&mut self.kept.has_warned_of_spike, best.is_some()), best)
         {

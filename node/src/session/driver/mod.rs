@@ -20,6 +20,7 @@ mod peers;
 mod plateau;
 mod privacy;
 mod report;
+mod script_metrics;
 mod serve;
 mod shards;
 mod validation;
@@ -33,7 +34,8 @@ use driftless_protocol::agreed::block::{Admittance, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::Noise;
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::basics::time::Time;
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::buffers::Buffers;
 use driftless_protocol::session::Session;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::{Ending, Input};
@@ -50,6 +52,7 @@ use crate::engine::thread::ComputeWorker;
 use crate::privacy::{DatasetSize, Site};
 use crate::store::notes::PENDING_CHANGES;
 use crate::store::thread::StoreThread;
+use crate::store::validation::{LATEST, Reports};
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
 use overhead::Overhead;
@@ -188,6 +191,10 @@ pub(crate) struct Driver {
     dialling: Dialling,
     exchange: credit::Exchange,
     overhead: Overhead,
+    /// Each site's latest metrics, if a script validates.
+    script_metrics: Reports,
+    /// The temporary arrays of outer steps.
+    buffers: Buffers,
     kept: kept_states::KeptStates,
     changes: owner::StoredChanges,
     clipped: clipped::NewlyClipped,
@@ -218,6 +225,8 @@ impl Driver {
             session,
             exchange: credit::Exchange::new(),
             overhead: Overhead::new(&parts.control),
+            script_metrics: LATEST.read(&parts.folder),
+            buffers: Buffers::default(),
             kept: kept_states::KeptStates::of(&parts.folder),
             changes: owner::StoredChanges {
                 commands: PENDING_CHANGES.read(&parts.folder),
@@ -280,6 +289,7 @@ impl Driver {
             self.act_on_outputs().await?;
             // A state is kept with its block, which is on disk now.
             self.validate().await;
+            self.take_script_metrics().await;
             self.keep_older_state().await;
             self.act_on_outputs().await?;
             self.store_clipped();
@@ -298,6 +308,10 @@ impl Driver {
         let deadline = self.session.next_timeout().map(|time| self.instant(time));
         tokio::select! {
             Some(input) = channels.inputs.recv() => self.feed(input),
+            Some(input) = ComputeWorker::finished(self.parts.worker.as_mut()) => {
+                let now = self.now();
+                self.session.handle_extended(now, input);
+            }
             Some(event) = channels.net.recv() => self.net_event(event),
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),
             Some(command) = channels.commands.recv() => self.feed(command),
@@ -331,6 +345,10 @@ impl Driver {
             });
         }
         let now = self.now();
+        if let (Input::WorkDone(_), Some(script)) = (&input, &self.parts.script) {
+            let time = std::mem::take(&mut script.validated().time);
+            self.session.trainer_was_diverted(now, Span(time.as_micros() as u64));
+        }
         self.session.handle_input(now, input);
     }
 

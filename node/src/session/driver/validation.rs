@@ -77,7 +77,7 @@ impl Driver {
     }
 
     /// The connected members, if each has its own rows.
-    fn other_sites(&self) -> Vec<PeerKey> {
+    pub(super) fn other_sites(&self) -> Vec<PeerKey> {
         let members = self.session.state().control.members.iter().map(|member| member.key);
         members
             .filter(|key| self.parts.charter.manifest.data.is_private() && self.addresses.has_greeted(key))
@@ -135,8 +135,11 @@ impl Driver {
     pub(super) fn validation_received(&mut self, from: PeerKey, message: Validation) {
         let control = &self.session.state().control;
         let is_site = self.parts.charter.manifest.data.is_private() && control.member(&from).is_some();
-        let metrics =
-            Metrics::from_message(message).filter(|metrics| is_site && metrics.rows as usize <= SAMPLE);
+        let metrics = Metrics::from_message(message).filter(|_| is_site);
+        if let Some(metrics) = metrics.filter(|_| self.parts.script.is_some()) {
+            return self.note_script_metrics(from, metrics);
+        }
+        let metrics = metrics.filter(|metrics| metrics.rows as usize <= SAMPLE);
         let (Some(validating), Some(metrics)) = (&mut self.parts.validating, metrics) else { return };
         validating.latest.insert(from, metrics);
         if let Some((_, reports)) =

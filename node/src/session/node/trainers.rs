@@ -40,7 +40,7 @@ impl Node {
     pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
         let (compute, contributes) = (options.compute.clone(), options.contribute);
         let start = move |prepared: &Prepared, answers| match prepared.charter.manifest.model.is_external() {
-            true if contributes => script(prepared, answers),
+            true if contributes => script(prepared, &compute, answers),
             true => Ok(Trainer::default()),
             false if !contributes && prepared.folder.has_no_data() => Ok(Trainer::default()),
             false => built_in(prepared, &compute, answers),
@@ -84,7 +84,9 @@ impl Node {
         session: Hash,
         options: SessionOptions,
     ) -> Result<SessionHandle, NodeError> {
-        self.run(session, options, Box::new(script)).await
+        let compute = options.compute.clone();
+        self.run(session, options, Box::new(move |prepared, answers| script(prepared, &compute, answers)))
+            .await
     }
 }
 
@@ -150,9 +152,10 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
     Ok(Trainer { validating, ..started(prepared, engine, rows, answers)? })
 }
 
-fn script(prepared: &Prepared, answers: Sender<Input>) -> Result<Trainer, NodeError> {
+fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
     let (charter, reader) = (&prepared.charter, prepared.store.reader());
-    let description = Description::of(charter, prepared.folder.path(), |root| reader.blobs().path(root));
+    let description =
+        Description::of(charter, prepared.folder.path(), compute, |root| reader.blobs().path(root));
     let description = description.map_err(NodeError::Script)?;
     let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared)).transpose()?;
     let (batches, rows) = match data {
@@ -162,10 +165,12 @@ fn script(prepared: &Prepared, answers: Sender<Input>) -> Result<Trainer, NodeEr
         }
         _ => (Batches::Indices, None),
     };
+    let folder = description.folder.clone();
     let port = Arc::new(ScriptPort::new(description, rows, answers.downgrade()));
+    port.listen(&folder, Hash(entropy()?))
+        .map_err(|error| NodeError::Script(format!("cannot listen for scripts: {error}")))?;
     // A site that restarts must not begin with the same samples each time.
     let [a, b, c, d, ..] = entropy()?;
-    let engine =
-        ScriptEngine::new(port.clone(), &charter.manifest, batches, u32::from_le_bytes([a, b, c, d]).into());
+    let engine = ScriptEngine::new(port.clone(), charter, batches, u32::from_le_bytes([a, b, c, d]).into())?;
     Ok(Trainer { rows: None, script: Some(port), ..started(prepared, engine, 0, answers)? })
 }

@@ -88,7 +88,9 @@ fn a_full_disk_leaves_the_older_engine() {
 fn the_arrays_in_an_engine_file_are_checked() {
     let dir = tempfile::tempdir().unwrap();
     let files = open(dir.path()).unwrap().0.engine_files();
-    let reference = files.write_with(|put| put(&[1; 100]), &[&[0.5, -2.0], &[3.0]]).unwrap();
+    let (reference, commit) = files.start_writing(|put| put(&[1; 100]), &[&[0.5, -2.0], &[3.0]]).unwrap();
+    assert!(files.open_with(&reference, &[2, 1]).is_err(), "a file has its name only once it is durable");
+    commit().unwrap();
     let file = files.open_with(&reference, &[2, 1]).unwrap().unwrap();
     assert_eq!((file.length, file.arrays), (100, vec![vec![0.5, -2.0], vec![3.0]]));
     assert!(files.open(&reference).unwrap().is_none());

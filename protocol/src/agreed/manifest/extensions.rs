@@ -76,6 +76,11 @@ pub struct Extensions {
     pub reserves: bool,
     /// Muon's momentum, if it is not 0.95.
     pub muon_momentum: Option<f32>,
+    /// With TernLoCo, members train ahead of the outer parameters, by about this many outer steps per round of delay.
+    pub lookahead: Option<f32>,
+    /// Over this first share of the schedule, the outer gain grows from 1 to its value, and the factor of `tuned_for` from one
+    /// over the number of members.
+    pub crowd_warmup: Option<f32>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -142,6 +147,8 @@ impl Extensible for Extensions {
             fast_rounds,
             reserves,
             muon_momentum,
+            lookahead,
+            crowd_warmup,
             #[cfg(test)]
             example,
         } = self;
@@ -170,6 +177,8 @@ impl Extensible for Extensions {
             Field { name: "fast_rounds", since: Version(0, 3, 0), value: fast_rounds },
             Field { name: "reserves", since: Version(0, 3, 0), value: reserves },
             Field { name: "muon_momentum", since: Version(0, 3, 0), value: muon_momentum },
+            Field { name: "lookahead", since: Version(0, 3, 0), value: lookahead },
+            Field { name: "crowd_warmup", since: Version(0, 3, 0), value: crowd_warmup },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -283,6 +292,8 @@ impl Manifest {
             fast_voters,
             fast_rounds,
             muon_momentum,
+            lookahead,
+            crowd_warmup,
             ..
         } = self.extensions();
         if let Some(seats) = seats {
@@ -295,6 +306,9 @@ impl Manifest {
         fast_rounds.map_or(Ok(()), |fast| fast.check(self))?;
         let momentum = muon_momentum.unwrap_or(0.0);
         need((0.0..=0.999).contains(&momentum), "extensions.muon_momentum", momentum, "0 to 0.999")?;
+        let (ahead, share) = (lookahead.unwrap_or(0.0), crowd_warmup.unwrap_or(1.0));
+        need((0.0..=4.0).contains(&ahead), "extensions.lookahead", ahead, "0 to 4")?;
+        need(share > 0.0 && share <= 1.0, "extensions.crowd_warmup", share, "above 0 and at most 1")?;
         need(max_site_weight != Some(0), "extensions.max_site_weight", 0, "at least 1")?;
         need(epoch_samples != Some(0), "extensions.epoch_samples", 0, "at least 1")?;
         if let Some(TimedRounds { time, steps }) = timed_rounds {

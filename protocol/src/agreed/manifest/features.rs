@@ -99,6 +99,28 @@ impl Manifest {
         extended.max(self.data.start_with())
     }
 
+    /// Whether a member takes further steps on a fragment while its update is under way.
+    #[doc(hidden)]
+    pub fn trains_during_exchanges(&self) -> bool {
+        matches!(self.method, Method::StreamingDiLoCo(_) | Method::TernLoCo(_))
+            && self.method.overrun_steps() > 0
+    }
+
+    /// The extension `lookahead`, if it applies. The residual has to offset it.
+    pub(crate) fn lookahead(&self) -> Option<f32> {
+        let (Origin::Extended(extended), Method::TernLoCo(method)) = (&self.origin, &self.method) else {
+            return None;
+        };
+        extended.extensions.lookahead.filter(|_| method.beta >= 0.125)
+    }
+
+    /// The share of the extension `crowd_warmup` that has passed after this many counted `tokens`, while it lasts.
+    pub(crate) fn warming_up(&self, tokens: u64) -> Option<f32> {
+        let Origin::Extended(extended) = &self.origin else { return None };
+        let share = tokens as f32 / (extended.extensions.crowd_warmup? * self.training.budget_tokens as f32);
+        (share < 1.0).then_some(share)
+    }
+
     /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
     #[doc(hidden)]
     pub fn features(&self) -> Features {
@@ -108,8 +130,7 @@ impl Manifest {
         let base = self.origin.base().zip(self.model.language());
         let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.extensions().owner);
         let full_work = self.counts_full_work();
-        let overlaps = matches!(self.method, Method::StreamingDiLoCo(_) | Method::TernLoCo(_))
-            && self.method.overrun_steps() > 0;
+        let overlaps = self.trains_during_exchanges();
         let timed_rounds = self
             .extensions()
             .timed_rounds
@@ -155,5 +176,23 @@ impl Manifest {
             revocations: closed || owner.is_some(),
             quick_seats: owner.is_some() && self.admission != Admission::Open,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agreed::committee::Committee;
+
+    #[test]
+    fn the_crowd_warmup_lasts_for_its_share_of_the_schedule() {
+        let (committee, data) =
+            (Committee::Steward { key: PeerKey::default() }, Data::Private { max_tokens_per_slot: 1 });
+        let mut manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+        assert_eq!(manifest.warming_up(0), None);
+        let mut extensions = manifest.extensions();
+        (extensions.crowd_warmup, manifest.training.budget_tokens) = (Some(0.5), 800);
+        manifest.set_extensions(extensions);
+        assert_eq!([0, 100, 400].map(|tokens| manifest.warming_up(tokens)), [Some(0.0), Some(0.25), None]);
     }
 }

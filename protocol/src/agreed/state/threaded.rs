@@ -2,13 +2,14 @@
 
 use super::{Array, PAGE_VALUES, Page};
 use crate::basics::identity::Hash;
+use crate::method::buffers::Buffers;
 use crate::method::codec::largest_magnitude;
 use crate::method::threads::Threads;
 
 impl Array {
-    /// As [`Array::to_vec`]. Several threads help, since new memory takes longer to get than to fill.
-    pub(crate) fn to_vec_on(&self, threads: Threads) -> Vec<f32> {
-        let mut values = vec![0.0; self.len()];
+    /// As [`Array::to_vec`], on several threads and into one of the `buffers`.
+    pub(crate) fn to_vec_on(&self, threads: Threads, buffers: &Buffers) -> Vec<f32> {
+        let mut values = buffers.take(self.len());
         let pages = self.pages.iter().zip(values.chunks_mut(PAGE_VALUES)).collect();
         threads.map(pages, |(page, values)| values.copy_from_slice(&page.values));
         values

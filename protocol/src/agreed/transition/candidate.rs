@@ -15,6 +15,7 @@ use crate::agreed::state::{Array, State};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 use crate::basics::wire;
+use crate::method::buffers::Buffers;
 use crate::method::codec::Codec;
 use crate::method::norm::decoded_norm;
 use crate::method::one_byte::{Audit, Log, OneByte};
@@ -35,6 +36,7 @@ pub struct CandidateJob {
     /// A blob to return for a spot check.
     sample: Option<Hash>,
     threads: Threads,
+    buffers: Buffers,
     sizes: Vec<UpdateSizes>,
 }
 
@@ -127,6 +129,7 @@ impl CandidateJob {
             result: Vec::new(),
             sample: None,
             threads,
+            buffers: Buffers::default(),
             sizes: Vec::new(),
         }
     }
@@ -239,8 +242,12 @@ impl CandidateJob {
         let slot = aggregation.slot;
         let fragment = usize::from(slot.stream);
         self.check_pages(fragment)?;
-        let mut arrays: Vec<Vec<f32>> =
-            self.state.arrays.iter().map(|array| array[fragment].to_vec_on(self.threads)).collect();
+        let mut arrays: Vec<Vec<f32>> = self
+            .state
+            .arrays
+            .iter()
+            .map(|array| array[fragment].to_vec_on(self.threads, &self.buffers))
+            .collect();
         let encoding = self.charter.encoding_of(slot.stream, aggregation.any_update());
         let pieces = match encoding.filter(|_| !self.result.is_empty()) {
             Some(encoding) => self.apply_result(encoding, slot, &mut arrays, read).map(|()| Vec::new())?,
@@ -248,6 +255,7 @@ impl CandidateJob {
         };
         for (array, values) in self.state.arrays.iter_mut().zip(arrays) {
             array[fragment] = Array::finite(self.threads, &values).ok_or(CandidateError::NotFinite(slot))?;
+            self.buffers.give_back(values);
         }
         Ok(pieces)
     }

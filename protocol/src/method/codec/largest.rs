@@ -5,6 +5,8 @@
 //! a chunk that fits in the cache it is found by bisection, where each step is one branch-free counting
 //! pass. For a larger chunk, a sample first narrows the search to the few values between two magnitudes.
 
+use std::ops::RangeInclusive;
+
 /// The bits of infinity. Greater bit patterns are NaN.
 const INFINITE: u32 = 0x7f80_0000;
 /// Larger chunks are sampled first instead of being counted repeatedly.
@@ -53,15 +55,34 @@ impl Largest {
         let bound = if count == chunk.len() {
             Bound { least: 0, equal: None }
         } else if chunk.len() <= CACHED {
-            bisect(chunk, count, largest, self.last)
+            bisect(chunk, count..=count, largest, self.last)
         } else {
-            self.between(chunk, count).unwrap_or_else(|| bisect(chunk, count, largest, self.last))
+            self.between(chunk, count).unwrap_or_else(|| bisect(chunk, count..=count, largest, self.last))
         };
         self.last = bound.least;
         let mut taken = Taken { places: positions, kept, count: 0 };
         taken.take(chunk, bound);
         debug_assert_eq!(taken.count, count);
         true
+    }
+
+    /// Like [`Largest::choose`] for a chunk that fits in the cache, but it may stop at any number of values from `least` to the
+    /// length of `positions`, which saves most of the search. Returns that number. Values that are not finite count as the largest.
+    pub(super) fn choose_some(
+        &mut self,
+        chunk: &[f32],
+        least: usize,
+        positions: &mut [[u8; 4]],
+        kept: &mut [[u8; 4]],
+    ) -> usize {
+        let bound = match positions.len() < chunk.len() {
+            true => bisect(chunk, least..=positions.len(), magnitude(f32::from_bits(u32::MAX)), self.last),
+            false => Bound { least: 0, equal: None },
+        };
+        self.last = bound.least;
+        let mut taken = Taken { places: positions, kept, count: 0 };
+        taken.take(chunk, bound);
+        taken.count
     }
 
     /// The threshold that keeps `count` values, where `0 < count < chunk.len()`. `None` if the sample's
@@ -108,16 +129,17 @@ impl Largest {
     }
 }
 
-/// The threshold that keeps `count` values, where `0 < count < chunk.len()`. The search starts at
+/// A threshold that keeps one of these `counts` of values, all of which are above 0 and below `chunk.len()`. The search starts at
 /// `near`.
-fn bisect(chunk: &[f32], count: usize, largest: u32, near: u32) -> Bound {
+fn bisect(chunk: &[f32], counts: RangeInclusive<usize>, largest: u32, near: u32) -> Bound {
+    let count = *counts.start();
     // More than `count` values reach `low`, and fewer reach `high`: `of_high` of them.
     let (mut low, mut high, mut of_high) = (0, largest + 1, 0);
     let (mut next, mut step) = (near, NEAR);
     while high - low > 1 {
         let least = next.clamp(low + 1, high - 1);
         let found = as_large(chunk, least);
-        if found == count {
+        if counts.contains(&found) {
             return Bound { least, equal: None };
         }
         let bracketed = if found > count {

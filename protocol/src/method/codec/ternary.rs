@@ -12,11 +12,12 @@
 //!   number of values dropped before it: `g >> r` zeros, a one, the lowest r bits of g, and 1 if it is
 //!   negative. Zeros fill the chunk. r is [`Ternary::rice`].
 
-use std::cmp::Reverse;
+mod selection;
 
 use bincode::{Decode, Encode};
 
 use super::CodecError;
+use selection::Selection;
 
 /// Values that share a magnitude.
 const CHUNK: usize = 4096;
@@ -56,23 +57,29 @@ impl Ternary {
     }
 
     pub(super) fn encode(&self, values: &[f32], out: &mut Vec<u8>) -> Result<(), CodecError> {
-        if !super::largest_magnitude(values).is_finite() {
-            return Err(CodecError::not_finite(values, 0));
-        }
-        let (start, rice) = (out.len(), self.rice());
-        out.resize(start + self.encoded_len(values.len()) as usize, 0);
-        for (chunk, out) in values.chunks(CHUNK).zip(out[start..].chunks_mut(self.bytes.into())) {
-            let (head, code) = out.split_at_mut(MAGNITUDE);
-            let (magnitude, positions) = choose(chunk, rice, 8 * code.len());
-            head.copy_from_slice(&magnitude.to_le_bytes()[2..]);
-            let mut at = 0;
-            for (gap, position) in gaps(positions.iter().copied()).zip(&positions) {
+        let (start, rice, mut selection) = (out.len(), self.rice(), Selection::default());
+        for chunk in values.chunks(CHUNK) {
+            let end = out.len() + self.chunk_len(chunk.len());
+            let Some((magnitude, kept)) = selection.choose(chunk, rice, 8 * (end - out.len() - MAGNITUDE))
+            else {
+                out.truncate(start);
+                return Err(CodecError::not_finite(values, 0));
+            };
+            let mut at = 8 * (out.len() + MAGNITUDE);
+            out.extend_from_slice(&magnitude.to_le_bytes()[2..]);
+            // Each code is written with the bits before it in its first byte, as one word that may reach beyond the end.
+            out.resize(end + size_of::<u32>(), 0);
+            let (mut next, mut word, mut first) = (0, 0, at / 8);
+            for position in kept.iter().copied().map(usize::from) {
+                let gap = position - std::mem::replace(&mut next, position + 1);
                 at += gap >> rice;
-                let word = 1 | (gap % (1 << rice)) << 1 | usize::from(chunk[*position] < 0.0) << (rice + 1);
-                let bytes = (word << (at % 8)).to_le_bytes();
-                code[at / 8..].iter_mut().zip(&bytes[..3]).for_each(|(byte, bits)| *byte |= bits);
+                let code = 1 | (gap % (1 << rice)) << 1 | usize::from(chunk[position] < 0.0) << (rice + 1);
+                word = word >> (8 * (at / 8 - first)).min(31) | (code as u32) << (at % 8);
+                first = at / 8;
+                out[first..first + size_of::<u32>()].copy_from_slice(&u32::to_le_bytes(word));
                 at += rice + 2;
             }
+            out.truncate(end);
         }
         Ok(())
     }
@@ -130,70 +137,4 @@ fn bits_from(code: &[u8], at: usize) -> u64 {
         None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
     };
     word >> (at % 8)
-}
-
-/// The number of dropped values before each of the ascending indices.
-fn gaps(positions: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
-    positions.scan(0, |next, position| Some(position - std::mem::replace(next, position + 1)))
-}
-
-/// The magnitude and ascending indices that minimize the error within `bits` bits. Ties go to the lower
-/// index.
-fn choose(chunk: &[f32], rice: usize, bits: usize) -> (f32, Vec<usize>) {
-    let rank = |position: usize| {
-        Reverse(u64::from(chunk[position].abs().to_bits()) << 16 | u64::from(!(position as u16)))
-    };
-    let mut ranks: Vec<_> = (0..chunk.len()).map(rank).collect();
-    let most = (bits / (rice + 2)).clamp(1, chunk.len());
-    ranks.select_nth_unstable(most - 1);
-    ranks.truncate(most);
-    ranks.sort_unstable();
-    let order: Vec<usize> = ranks.iter().map(|rank| usize::from(!(rank.0 as u16))).collect();
-    let fitting = fitting(&order, rice, bits);
-    // k values of mean magnitude m take k m^2 off the squared error.
-    let (mut sum, mut gain, mut best) = (0.0, 0.0, None);
-    for (count, last) in (1_u32..).zip(&ranks[..fitting]) {
-        sum += f64::from(f32::from_bits((last.0 >> 16) as u32));
-        let mean = sum / f64::from(count);
-        if sum * mean > gain {
-            (gain, best) = (sum * mean, Some((mean as f32, count as usize)));
-        }
-    }
-    best.map(|(mean, count)| (mean, ascending(&order[..count]))).unwrap_or_default()
-}
-
-/// How many of these positions, from the first on, can be coded in `bits` bits. One more never makes the code shorter.
-fn fitting(positions: &[usize], rice: usize, bits: usize) -> usize {
-    let cost = |before: u16, after: u16| (usize::from(after - before - 1) >> rice) + rice + 2;
-    // A doubly linked list of the positions plus one, in ascending order. Zero marks both ends.
-    let (mut links, mut last, mut length) = ([[0_u16; 2]; CHUNK + 1], 0, 0);
-    for own in ascending(positions).into_iter().map(|position| position as u16 + 1) {
-        (links[usize::from(last)][1], links[usize::from(own)][0]) = (own, last);
-        (length, last) = (length + cost(last, own), own);
-    }
-    let mut count = positions.len();
-    while length > bits {
-        count -= 1;
-        let own = positions[count] as u16 + 1;
-        let [before, after] = links[usize::from(own)];
-        length -= cost(before, own);
-        if after != 0 {
-            length = length + cost(before, after) - cost(own, after);
-        }
-        (links[usize::from(before)][1], links[usize::from(after)][0]) = (after, before);
-    }
-    count
-}
-
-/// Sorts positions within a chunk, through a bit set.
-fn ascending(positions: &[usize]) -> Vec<usize> {
-    let (mut set, mut sorted) = ([0_u64; CHUNK / 64], Vec::with_capacity(positions.len()));
-    positions.iter().for_each(|position| set[position / 64] |= 1 << (position % 64));
-    for (start, mut word) in (0..).step_by(64).zip(set) {
-        while word != 0 {
-            sorted.push(start + word.trailing_zeros() as usize);
-            word &= word - 1;
-        }
-    }
-    sorted
 }

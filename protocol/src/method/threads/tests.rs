@@ -109,14 +109,14 @@ fn speed_of_averaging() {
     for threads in [1, 2].map(threads) {
         let step = nanoseconds(&mut || {
             assert_eq!(state.damaged_page(threads), None);
-            let mut arrays = [state.to_vec_on(threads)];
+            let mut arrays = [state.to_vec_on(threads, &Default::default())];
             let mean = encoding.decode(threads, &pieces, values).unwrap();
             OuterOptimizer::Descent { eta: 1.0 }.step(&mut arrays, &mean);
             assert!(Array::finite(threads, &arrays[0]).is_some());
         });
         let mut dense = random(values, 2);
         let result = nanoseconds(&mut || {
-            outer_gain::lengthen(&mut dense, f32::MAX);
+            outer_gain::lengthen(&mut dense, f32::MAX, None);
             encoding.encode(threads, std::mem::take(&mut dense), 0).unwrap();
         });
         println!(

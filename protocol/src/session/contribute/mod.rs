@@ -60,7 +60,8 @@ impl Contribute {
         let every = cx.options.checkpoint_every.max(1);
         for (closing, counted) in block.closings().zip(counted) {
             let is_turn = closing.slot.stream == 0 && closing.slot.ordinal % every == every - 1;
-            self.orders.save |= *counted && is_turn && cx.writes.checkpoints.is_due(now);
+            self.orders.save |=
+                *counted && is_turn && !self.orders.is_saving() && cx.writes.checkpoints.is_due(now);
             self.outgoing.closed(now, &cx.charter, closing.slot, *counted);
         }
         self.drop_lost_contributions(cx);

@@ -1,4 +1,5 @@
-//! Sends commands to the engine, one at a time, and handles their results.
+//! Sends commands to the engine, one at a time, and handles their results. An encoding or a checkpoint may be finished while the
+//! engine runs the next commands.
 
 use bincode::{Decode, Encode};
 
@@ -72,6 +73,8 @@ pub(in crate::session) struct Orders {
     order: Option<(Order, Time)>,
     /// A checkpoint is due as soon as theta is settled.
     pub(super) save: bool,
+    /// The checkpoint that is still being written.
+    saving: Option<Order>,
     /// Engine bytes of a checkpoint to load first.
     restore: Option<Vec<u8>>,
     /// The validation loss is wanted.
@@ -94,6 +97,15 @@ impl Orders {
             Some((Order::Encode { .. } | Order::Change | Order::ScaleRates, _)) => Activity::Exchanging,
             Some((_, since)) => Activity::Busy(*since),
         }
+    }
+
+    /// Leaves this much time out of the running command's duration.
+    pub fn discount(&mut self, now: Time, span: Span) {
+        self.order.iter_mut().for_each(|(_, since)| *since = now.min(*since + span));
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        self.saving.is_some()
     }
 
     pub fn request_save(&mut self) {
@@ -204,7 +216,8 @@ impl Contribute {
         if ending && let Some(work) = self.training.settle(&cx.state) {
             return Some((Order::Change, work));
         }
-        let saves = self.training.is_settled() && std::mem::take(&mut self.orders.save);
+        let saves =
+            self.training.is_settled() && !self.orders.is_saving() && std::mem::take(&mut self.orders.save);
         saves.then(|| (Order::Save(cx.height(), self.training.save()), Work::Save))
     }
 
@@ -283,6 +296,7 @@ impl Contribute {
     ) -> Option<Product> {
         let (order, since) = self.orders.order.take()?;
         match (order, done) {
+            (order @ (Order::Encode { .. } | Order::Save(..)), WorkDone::Applied) => self.defer(order),
             (Order::Train, WorkDone::Trained(losses)) => {
                 self.training.trained(losses.len() as u32, now.since(since));
                 self.training.compare_speeds(&cx.state.control);
@@ -327,6 +341,55 @@ impl Contribute {
             (order, WorkDone::Failed(failure)) => self.engine_failed(cx, stopping, order, failure),
             _ => {}
         }
+        None
+    }
+
+    fn defer(&mut self, order: Order) {
+        match order {
+            Order::Encode { slot, work } => self.training.encoding_began(slot, work),
+            saving => self.orders.saving = Some(saving),
+        }
+    }
+
+    /// Handles the result of the remainder of an encoding for this `slot`, or else of a checkpoint.
+    pub fn remainder_done(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        stopping: bool,
+        slot: Option<Slot>,
+        done: WorkDone,
+    ) -> Option<Product> {
+        // It may overtake the engine's own answer.
+        let is_own = |order: &&mut Order| match order {
+            Order::Encode { slot: own, .. } => slot == Some(*own),
+            order => slot.is_none() && matches!(order, Order::Save(..)),
+        };
+        if let Some(order) = self.orders.order.as_mut().map(|(order, _)| order).filter(is_own) {
+            let order = std::mem::replace(order, Order::Change);
+            self.defer(order);
+        }
+        let Some(slot) = slot else {
+            if let (Some(Order::Save(height, saved)), WorkDone::Saved(engine)) =
+                (self.orders.saving.take(), done)
+            {
+                self.orders.checkpoint(now, cx, height, saved, engine);
+            }
+            // A last checkpoint may have been requested meanwhile.
+            self.orders.saved = !self.orders.save;
+            return None;
+        };
+        let work = self.training.encoded_work(slot);
+        match (work, done) {
+            (Some(work), WorkDone::Encoded { bytes, .. }) => {
+                return Some(Product::Update { slot, work, bytes });
+            }
+            (Some(work), WorkDone::Failed(failure)) => {
+                self.engine_failed(cx, stopping, Order::Encode { slot, work }, failure)
+            }
+            _ => {}
+        }
+        self.training.not_announced(slot);
         None
     }
 

@@ -1,6 +1,6 @@
 //! Passes a contribution between the parts, from the engine's result to a decided block.
 
-use crate::agreed::block::Announcement;
+use crate::agreed::block::{Announcement, Slot};
 use crate::agreed::state::State;
 use crate::agreed::transition::{self, CandidateError, Computed};
 use crate::basics::identity::{Hash, PeerKey, Signed};
@@ -58,8 +58,20 @@ impl Session {
     }
 
     pub(in crate::session) fn engine_answered(&mut self, now: Time, done: WorkDone) {
-        let Session { cx, contribute, collect, decide, restart, stepping, participation, .. } = self;
-        match contribute.work_done(now, cx, participation.is_stopping(), &mut collect.slots, done) {
+        let Session { cx, contribute, collect, participation, .. } = self;
+        let product = contribute.work_done(now, cx, participation.is_stopping(), &mut collect.slots, done);
+        self.pass_on(now, product);
+    }
+
+    pub(super) fn remainder_done(&mut self, now: Time, slot: Option<Slot>, done: WorkDone) {
+        let product =
+            self.contribute.remainder_done(now, &mut self.cx, self.participation.is_stopping(), slot, done);
+        self.pass_on(now, product);
+    }
+
+    fn pass_on(&mut self, now: Time, product: Option<Product>) {
+        let Session { cx, contribute, collect, decide, restart, stepping, .. } = self;
+        match product {
             Some(Product::Update { slot, work, bytes }) => {
                 let ready = contribute.encoded(now, cx, restart.readiness(), collect, (slot, work), bytes);
                 self.announce_own(now, ready);

@@ -17,6 +17,7 @@ impl Session {
                     self.decide.pending.changes.received(&self.cx, requests);
                 }
             }
+            ExtendedInput::Finished(slot, done) => self.remainder_done(now, slot, done),
             ExtendedInput::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
         }
         self.make_progress(now);

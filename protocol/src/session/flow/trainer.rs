@@ -2,6 +2,7 @@
 //!
 //! Without one, the peer gives no commands to its engine. It follows and votes as a paused peer does.
 
+use crate::basics::time::{Span, Time};
 use crate::session::Session;
 
 impl Session {
@@ -18,6 +19,12 @@ impl Session {
     #[doc(hidden)]
     pub fn has_trainer(&self) -> bool {
         self.contribute.training.has_trainer()
+    }
+
+    /// Says that the trainer has spent this much of its current command on something else, which must not count towards its speed.
+    #[doc(hidden)]
+    pub fn trainer_was_diverted(&mut self, now: Time, span: Span) {
+        self.contribute.orders.discount(now, span);
     }
 
     /// The number of samples in one of this peer's steps.

@@ -87,7 +87,7 @@ pub(super) fn exchange(gpu: &Gpu) -> Tested {
         let error: f32 = decoded.iter().zip(&update).map(|(found, value)| (found - value).powi(2)).sum();
         require(error <= most * update.iter().map(|value| value * value).sum::<f32>(), "an encoded update")?;
     }
-    exchange.merge(gpu, &there, places(), outer, 0.25);
+    exchange.merge(gpu, &there, places(), outer, [0.25, 0.75]);
     let merged: Vec<f32> = own.iter().zip(outer).map(|(own, outer)| 0.25 * own + 0.75 * outer).collect();
     compare("a merge", &values(gpu, &there)?, &merged)
 }

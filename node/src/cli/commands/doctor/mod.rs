@@ -12,6 +12,7 @@ use driftless_compute::adapters;
 use driftless_platform::machine::free_disk;
 use serde::Serialize;
 
+use crate::engine::device;
 use crate::error::CommandError;
 use crate::session::node::clock;
 use crate::store::Folder;
@@ -69,12 +70,16 @@ pub(crate) async fn run(options: &DoctorArguments, dir: &Path, output: Output) -
 }
 
 fn gpu() -> Finding {
-    match adapters().into_iter().find(|gpu| !gpu.software) {
+    let (verdict, text) = match adapters().into_iter().find(|gpu| !gpu.software) {
         Some(gpu) => (Verdict::Ok, format!("found {} ({})", gpu.name, gpu.backend)),
         None => (
             Verdict::Warning,
             "no GPU was found, so sessions train on the CPU; if you have one, install its driver".into(),
         ),
+    };
+    match device::gpu_name().and_then(|gpu| device::pytorch_advice(&gpu)) {
+        Some(advice) => (verdict, format!("{text}. {advice}")),
+        None => (verdict, text),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::agreed::plan::Aggregation;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 use crate::method::aggregate::Rules;
+use crate::method::buffers::Buffers;
 use crate::method::codec::Codec;
 use crate::method::threads::Threads;
 use crate::method::{
@@ -31,6 +32,13 @@ impl CandidateJob {
     pub fn on(self, threads: Threads) -> CandidateJob {
         let values = self.charter.lengths.iter().copied().max().unwrap_or(0);
         CandidateJob { threads: threads.useful_for(values), ..self }
+    }
+
+    /// Lets the job take its temporary arrays from these, and leave them there for the next.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reusing(self, buffers: Buffers) -> CandidateJob {
+        CandidateJob { buffers, ..self }
     }
 
     /// The stream of each slot that the job closes, and the number of updates that it reads for it.
@@ -107,7 +115,7 @@ impl CandidateJob {
         let (mut mean, found) = match chunks {
             Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
-                let mut mean = vec![0.0; values];
+                let mut mean = self.buffers.take(values);
                 let found = match has_full_weights {
                     true => full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?,
                     false => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
@@ -117,10 +125,15 @@ impl CandidateJob {
         };
         self.sizes.extend(UpdateSizes::of(aggregation, contributions, &found));
         if has_gain {
-            outer_gain::lengthen(&mut mean, found.mean_norm());
+            outer_gain::lengthen(
+                &mut mean,
+                found.mean_norm(),
+                manifest.warming_up(self.state.control.counted_tokens),
+            );
         }
         let Some(encoding) = encoding else {
             method.step(arrays, Some(&mean));
+            self.buffers.give_back(mean);
             return Ok(Vec::new());
         };
         let exact = Mutant::StepsWithExactMean.lives().then(|| mean.clone());

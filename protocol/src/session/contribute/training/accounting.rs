@@ -91,10 +91,11 @@ impl Training {
         stream.steps = stream.steps.saturating_sub(work.steps);
         stream.tokens = stream.tokens.saturating_sub(work.tokens);
         stream.sent = rounds;
-        stream.in_flight.push_back(InFlight { ordinal: slot.ordinal, at: self.step, work, restored: false });
+        let at = stream.encoding.take().map_or(self.step, |encoding| encoding.at);
+        stream.in_flight.push_back(InFlight { ordinal: slot.ordinal, at, work, restored: false });
         // Steps past the due one are in this contribution: the next does not make up for them.
         let made_up = if self.charter.manifest.method.trains_on() { 0 } else { steps };
-        stream.due = stream.due.max(self.step.saturating_sub(made_up)) + steps;
+        stream.due = stream.due.max(at.saturating_sub(made_up)) + steps;
     }
 
     /// Takes over a contribution that was signed before a restart and not decided yet.
@@ -123,6 +124,7 @@ impl Training {
         let rounds = self.has_rounds();
         for stream in &mut self.streams {
             (stream.steps, stream.tokens, stream.sent) = (0, 0, rounds);
+            stream.encoding.iter_mut().for_each(|encoding| encoding.work = None);
             stream.changes.clear();
             stream.uncounted.clear();
         }
@@ -131,6 +133,7 @@ impl Training {
     /// The slot closed before the contribution was signed, or it may not be signed: try the next.
     pub fn not_announced(&mut self, slot: Slot) {
         let stream = &mut self.streams[usize::from(slot.stream)];
+        stream.encoding = None;
         stream.due = stream.due.max(self.step);
     }
 
@@ -242,7 +245,8 @@ impl Training {
         let base = std::mem::replace(&mut stream.base, now.clone());
         match flight.filter(|_| counted) {
             Some(flight) => {
-                stream.changes.push_back(Change::Merge { outer: now, not_before: flight.at + tau });
+                let sent = (flight.at, flight.work.steps);
+                stream.changes.push_back(Change::Merge { outer: now, not_before: flight.at + tau, sent });
                 if flight.restored {
                     self.forget_and_start_over(state);
                 } else {

@@ -6,6 +6,7 @@
 mod accounting;
 mod assignments;
 mod batches;
+mod encoding;
 mod next;
 mod phase;
 mod rounds;
@@ -55,10 +56,22 @@ struct InFlight {
 /// A change to a fragment of theta that waits for its step.
 #[derive(Debug, Clone)]
 enum Change {
-    Merge { outer: Array, not_before: u64 },
-    Rebase { base: Array, now: Array },
-    Begin { outer: Array },
-    PutBack { slot: Slot },
+    /// With the local step at which the contribution was taken, and its number of steps.
+    Merge {
+        outer: Array,
+        not_before: u64,
+        sent: (u64, u32),
+    },
+    Rebase {
+        base: Array,
+        now: Array,
+    },
+    Begin {
+        outer: Array,
+    },
+    PutBack {
+        slot: Slot,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -70,6 +83,8 @@ struct Stream {
     tokens: u64,
     /// The contributions in flight, oldest first.
     in_flight: VecDeque<InFlight>,
+    /// The contribution that is being encoded while training goes on.
+    encoding: Option<encoding::Encoding>,
     changes: VecDeque<Change>,
     /// The outer parameters that theta is, or after `changes` will be, relative to.
     base: Array,
@@ -173,6 +188,7 @@ impl Training {
             steps: 0,
             tokens: 0,
             in_flight: VecDeque::new(),
+            encoding: None,
             changes: VecDeque::new(),
             base: state.outer(stream).clone(),
             sent: false,
@@ -318,7 +334,7 @@ impl Training {
 
     /// Whether a contribution waits for its block.
     pub fn is_in_flight(&self) -> bool {
-        self.streams.iter().any(|stream| !stream.in_flight.is_empty())
+        self.streams.iter().any(|stream| !stream.in_flight.is_empty() || stream.encoding.is_some())
     }
 
     /// Stops training after a failure, so that none of its results leave the peer.

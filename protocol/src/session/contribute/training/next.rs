@@ -116,20 +116,31 @@ impl Training {
     }
 
     fn carry_out(&mut self, fragment: usize, change: Change) -> Work {
-        let alpha = match self.charter.manifest.statistics_fragment() {
-            // Statistics are replaced by their mean, unless that would then be sent in the place of this peer's own.
-            Some((own, _)) if own == fragment => f32::from(u8::from(self.streams[fragment].due <= self.step)),
-            _ => self.charter.manifest.method.alpha(),
-        };
         match change {
-            Change::Merge { outer, .. } => {
+            Change::Merge { outer, sent, .. } => {
                 self.follows = false;
+                let alpha = match self.charter.manifest.statistics_fragment() {
+                    // Statistics are replaced by their mean, unless that would then be sent in the place of this peer's own.
+                    Some((own, _)) if own == fragment => {
+                        f32::from(u8::from(self.streams[fragment].due <= self.step))
+                    }
+                    _ => self.lookahead(sent).unwrap_or_else(|| self.charter.manifest.method.alpha()),
+                };
                 Work::Merge { fragment, outer, alpha }
             }
             Change::Rebase { base, now } => Work::Rebase { fragment, base, now },
             Change::Begin { outer } => Work::Begin { fragment, outer },
             Change::PutBack { slot } => Work::PutBack { slot },
         }
+    }
+
+    /// The outer steps by which theta runs ahead after the merge of this many `steps`, which were sent `at` a local step. The outer
+    /// parameters are as old as the exchange was long, and half a round more on average. With few members, the own steps make up for
+    /// much of that.
+    fn lookahead(&self, (at, steps): (u64, u32)) -> Option<f32> {
+        let delay = (self.step.saturating_sub(at) as f32 / steps.max(1) as f32).min(1.0);
+        let members = self.speeds.effective_members().min(self.contributors as f32);
+        Some(self.charter.manifest.lookahead()? * (delay + 0.5) * (1.0 - 1.0 / members.sqrt()))
     }
 
     /// Why training is halted, if it stopped itself or the user paused it.
@@ -162,14 +173,18 @@ impl Training {
         let overrun = u64::from(method.overrun_steps()) * u64::from(period) / u64::from(original);
         let slack = if waits { 0 } else { u64::from(method.tau()) + overrun };
         let in_flight = self.streams.iter().flat_map(|stream| &stream.in_flight);
-        in_flight.map(|flight| flight.at + slack).min().unwrap_or(u64::MAX)
+        let encodings = self.streams.iter().flat_map(|stream| &stream.encoding).map(|encoding| encoding.at);
+        in_flight.map(|flight| flight.at).chain(encodings).min().map_or(u64::MAX, |at| at + slack)
     }
 
     /// The due stream whose slot comes first, preferring one that can take a contribution.
     fn due_stream(&self, state: &State) -> Option<usize> {
         let is_due = |index: &usize| {
             let stream = &self.streams[*index];
-            stream.due <= self.step && stream.steps > 0 && !self.is_unselected(*index, state)
+            stream.due <= self.step
+                && stream.steps > 0
+                && stream.encoding.is_none()
+                && !self.is_unselected(*index, state)
         };
         let first = |index: &usize| (self.open_slot(*index, state).is_none(), self.turn(*index, state));
         (0..self.streams.len()).filter(is_due).min_by_key(first)
@@ -268,6 +283,10 @@ impl Training {
         // The best rate falls with the root of the steps that one member takes in the whole session.
         let retuning =
             features.tuned_for.map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(MAX_RETUNING));
+        // A warm-up that follows the progress is shorter by the number of members, and would be too steep for each one's batch.
+        let start = 1.0 / members.max(1.0);
+        let warming = self.charter.manifest.warming_up(self.counted_tokens);
+        let retuning = warming.map_or(retuning, |share| start + share * share * (retuning - start));
         retuning * effective.min(features.rate_scaling.map_or(1.0, f32::from))
     }
 

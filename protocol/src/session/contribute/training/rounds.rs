@@ -22,7 +22,8 @@ impl Training {
         let window = if self.adrift { 1 } else { self.charter.manifest.method.window() };
         let mut open = next..next.saturating_add(window);
         let takes = |ordinal: &u32| self.drawn.contains(ordinal) && !self.has_sent(index, *ordinal);
-        open.find(takes).map(|ordinal| Slot { stream: index as u16, ordinal })
+        let is_free = self.streams[index].encoding.is_none();
+        open.find(takes).filter(|_| is_free).map(|ordinal| Slot { stream: index as u16, ordinal })
     }
 
     fn has_sent(&self, index: usize, ordinal: u32) -> bool {

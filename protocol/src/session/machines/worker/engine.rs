@@ -53,6 +53,14 @@ pub trait Engine {
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure>;
     /// Replaces a range of the parameters.
     fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure>;
+    /// Copies the parameters at `ranges` out, concatenated. Training waits for this in every exchange.
+    fn read_fragment(&mut self, ranges: &[Range<usize>], into: &mut [f32]) -> Result<(), EngineFailure> {
+        read_into(self, ranges, into)
+    }
+    /// Adds concatenated values to the parameters at `ranges`. Training waits for this in every exchange.
+    fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
+        corrected(self, ranges, correction)
+    }
     /// `outer` minus the parameters at `ranges`, encoded as [`Codec::encode`] does.
     fn encode(
         &mut self,
@@ -82,11 +90,32 @@ pub trait Engine {
     fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
         saved_with(self, arrays)
     }
+    /// Like [`Engine::save_with`], but the bytes are valid only after the returned function has succeeded, if there is one.
+    #[doc(hidden)]
+    fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
+        Ok((self.save_with(arrays)?, None))
+    }
     /// Restores what `save_with` returned, and returns its arrays, which have these lengths.
     #[doc(hidden)]
     fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
         loaded_with(self, bytes, lengths)
     }
+}
+
+/// Makes a checkpoint's file durable, on any thread.
+#[doc(hidden)]
+pub type Flush = Box<dyn FnOnce() -> Result<(), EngineFailure> + Send>;
+
+/// The default implementation of [`Engine::add_correction`].
+#[doc(hidden)]
+pub fn corrected(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    correction: &[f32],
+) -> Result<(), EngineFailure> {
+    let mut theta = read(engine, ranges)?;
+    theta.iter_mut().zip(correction).for_each(|(theta, correction)| *theta += correction);
+    write(engine, ranges, &theta)
 }
 
 /// The default implementation of [`Engine::save_with`]: the engine's bytes, followed by the arrays.
@@ -232,12 +261,20 @@ pub(super) fn read(
     ranges: &[Range<usize>],
 ) -> Result<Vec<f32>, EngineFailure> {
     let mut values = vec![0.0; ranges.iter().map(Range::len).sum()];
+    read_into(engine, ranges, &mut values).map(|()| values)
+}
+
+fn read_into(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    values: &mut [f32],
+) -> Result<(), EngineFailure> {
     let mut at = 0;
     for range in ranges {
         engine.read(range.clone(), &mut values[at..at + range.len()])?;
         at += range.len();
     }
-    Ok(values)
+    Ok(())
 }
 
 /// Writes concatenated values to the parameters at these ranges.

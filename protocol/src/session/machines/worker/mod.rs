@@ -2,32 +2,35 @@
 //!
 //! The protocol treats computation as I/O: a session requests [`Work`] with an output and receives
 //! [`WorkDone`] as an input. [`Worker`] runs the commands on any [`Engine`], on its own thread in the
-//! node and inline in the simulator, so that both run the same method code.
+//! node and inline in the simulator, so that both run the same method code. [`Worker::start`] leaves the part of a command that
+//! needs no engine to another thread.
 
 mod engine;
+mod exchange;
 #[allow(unreachable_pub)]
 mod gradients;
-mod in_flight;
+mod lending;
 mod self_check;
+mod sender;
 mod speculation;
 mod spot_check;
 #[allow(unreachable_pub)]
 mod steps;
 mod work;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
 use crate::agreed::state::Array;
 use crate::method::codec::Codec;
-use crate::method::{Method, Residual, streaming_diloco};
+use crate::method::{Method, Residual};
 use crate::model::layout::LayoutError;
 use engine::{read, write};
 use gradients::Gradients;
-use in_flight::InFlight;
-use self_check::SelfCheck;
+use lending::Lender;
+use sender::Sender;
 use speculation::Speculation;
 use steps::Steps;
 
@@ -36,7 +39,7 @@ pub use engine::{
     perturbed_loss,
 };
 #[doc(hidden)]
-pub use engine::{loaded_with, saved_with};
+pub use engine::{Flush, corrected, loaded_with, saved_with};
 
 /// Runs commands on an engine.
 pub struct Worker<E> {
@@ -48,13 +51,13 @@ pub struct Worker<E> {
     ranges: Vec<Vec<Range<usize>>>,
     /// The fragment of running statistics, which is sent exactly.
     statistics: Option<usize>,
-    /// The residual of each fragment, if the method has error feedback.
-    residuals: Vec<Residual>,
-    /// By fragment, the contribution that awaits its merge, if the method keeps the steps taken meanwhile.
-    in_flight: BTreeMap<usize, InFlight>,
-    /// By fragment, theta as it was sent, if Streaming DiLoCo runs in timed rounds. An exchange may then last a whole round, and
-    /// the usual merge would discard a share of all steps taken meanwhile.
-    sent_thetas: Option<BTreeMap<usize, Vec<f32>>>,
+    /// By fragment, the state of its exchanges, and the steps since its last update.
+    senders: Vec<Lender<Sender>>,
+    unsent_steps: Vec<u64>,
+    /// Whether training goes on during an exchange, so that it gains from encoding on another thread.
+    overlaps: bool,
+    /// Whether the session has the extension `lookahead`.
+    looks_ahead: bool,
     /// What was sent last, where it may be put back.
     sent: VecDeque<(Slot, Vec<u8>)>,
     /// The state for one-byte methods.
@@ -63,8 +66,25 @@ pub struct Worker<E> {
     gradients: Option<Gradients>,
     /// The state for FedProx and FedHyper.
     steps: Option<Steps>,
-    /// By fragment, if its updates are checked. Running statistics may leap, so theirs are not.
-    checks: BTreeMap<usize, SelfCheck>,
+}
+
+/// The rest of a command, which needs no engine. The worker's later commands may wait until it is finished or dropped.
+#[doc(hidden)]
+pub struct Remainder {
+    slot: Option<Slot>,
+    finish: Box<dyn FnOnce() -> Result<WorkDone, EngineFailure> + Send>,
+}
+
+impl Remainder {
+    /// The slot for which it encodes. Otherwise it completes a checkpoint.
+    pub fn slot(&self) -> Option<Slot> {
+        self.slot
+    }
+
+    /// Does the work, and returns the command's result.
+    pub fn finish(self) -> WorkDone {
+        (self.finish)().unwrap_or_else(WorkDone::Failed)
+    }
 }
 
 impl<E: Engine> Worker<E> {
@@ -75,31 +95,22 @@ impl<E: Engine> Worker<E> {
             tensors.iter().map(|(name, offset, len)| (name.as_str(), *offset, *len)).collect();
         let ranges = charter.layout.locate(&tensors)?;
         let steps = Steps::of(&charter.manifest, ranges.len());
-        let mut worker = Worker {
+        let lengths = ranges.iter().map(|ranges| ranges.iter().map(Range::len).sum());
+        Ok(Worker {
             engine,
             method: charter.manifest.method.clone(),
             fast_codec: charter.features.fast_rounds.map(|fast| fast.update),
+            senders: exchange::senders(charter, lengths),
+            unsent_steps: vec![0; ranges.len()],
+            overlaps: charter.manifest.trains_during_exchanges(),
+            looks_ahead: charter.manifest.lookahead().is_some(),
             ranges,
             statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
-            residuals: Vec::new(),
-            in_flight: BTreeMap::new(),
-            sent_thetas: charter
-                .features
-                .timed_rounds
-                .filter(|_| !charter.manifest.method.trains_on())
-                .map(|_| BTreeMap::new()),
             sent: VecDeque::new(),
             speculation: Speculation::default(),
             gradients: Gradients::of(&charter.manifest),
             steps,
-            checks: BTreeMap::new(),
-        };
-        if charter.features.recovery && worker.gradients.is_none() {
-            let checked = (0..worker.ranges.len()).filter(|fragment| worker.statistics != Some(*fragment));
-            worker.checks = checked.map(|fragment| (fragment, SelfCheck::default())).collect();
-        }
-        worker.forget_residuals();
-        Ok(worker)
+        })
     }
 
     /// The engine.
@@ -112,6 +123,28 @@ impl<E: Engine> Worker<E> {
         self.try_execute(work).unwrap_or_else(WorkDone::Failed)
     }
 
+    /// Runs the part of a command that needs the engine. If there is a remainder, the result is [`WorkDone::Applied`] for now,
+    /// and the session gets the remainder's through [`ExtendedInput::Finished`](crate::session::extended::ExtendedInput::Finished).
+    #[doc(hidden)]
+    pub fn start(&mut self, work: Work) -> (WorkDone, Option<Remainder>) {
+        let started = match work {
+            Work::Encode { slot, outer, noise, .. }
+                if self.overlaps && self.statistics != Some(slot.stream.into()) =>
+            {
+                self.start_encoding(slot, outer, noise).map(|rest| (WorkDone::Applied, Some(rest)))
+            }
+            Work::Save => self.save().map(|(bytes, flush)| match flush {
+                None => (WorkDone::Saved(bytes), None),
+                Some(flush) => {
+                    let finish = Box::new(|| flush().map(|()| WorkDone::Saved(bytes)));
+                    (WorkDone::Applied, Some(Remainder { slot: None, finish }))
+                }
+            }),
+            work => Ok((self.execute(work), None)),
+        };
+        started.unwrap_or_else(|failure| (WorkDone::Failed(failure), None))
+    }
+
     fn try_execute(&mut self, work: Work) -> Result<WorkDone, EngineFailure> {
         match work {
             Work::Train { samples, progress } => {
@@ -122,59 +155,27 @@ impl<E: Engine> Worker<E> {
                     }
                     (None, None) => self.engine.train(&samples, &progress)?,
                 };
-                self.checks.values_mut().for_each(|check| check.steps += losses.len() as u64);
+                self.unsent_steps.iter_mut().for_each(|steps| *steps += losses.len() as u64);
                 Ok(WorkDone::Trained(losses))
             }
             Work::Encode { slot, outer, estimate, noise } => {
-                let fragment = usize::from(slot.stream);
-                let bytes = match &mut self.gradients {
-                    Some(gradients) => gradients.encode(&self.ranges[fragment], estimate, noise)?,
-                    None => self.encode(fragment, &outer, noise)?,
+                let done = match &mut self.gradients {
+                    Some(gradients) => {
+                        let bytes =
+                            gradients.encode(&self.ranges[usize::from(slot.stream)], estimate, noise)?;
+                        WorkDone::Encoded { slot, bytes }
+                    }
+                    None => self.encode(slot, outer, noise)?,
                 };
-                let codec = self.codec_for(noise).ok();
-                if let Some((check, codec)) = self.checks.get_mut(&fragment).zip(codec) {
-                    check.check(codec, &bytes, &outer)?;
+                if let WorkDone::Encoded { bytes, .. } = &done {
+                    self.keep(slot, bytes);
                 }
-                self.keep(slot, &bytes);
-                Ok(WorkDone::Encoded { slot, bytes })
+                Ok(done)
             }
-            Work::Merge { fragment, outer, alpha } => {
-                let sent = self.in_flight.remove(&fragment);
-                let anchor = sent.map(|sent| sent.anchor(&mut self.residuals[fragment])).transpose()?;
-                let (ranges, outer) = (&self.ranges[fragment], outer.to_vec());
-                let anchor = anchor.or_else(|| {
-                    let mut theta = self.sent_thetas.as_mut()?.remove(&fragment)?;
-                    theta
-                        .iter_mut()
-                        .zip(&outer)
-                        .for_each(|(theta, outer)| *theta += alpha * (outer - *theta));
-                    Some(theta)
-                });
-                self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer));
-                if let Some(anchor) = anchor {
-                    let mut theta = read(&mut self.engine, ranges)?;
-                    streaming_diloco::rebase(&mut theta, &outer, &anchor);
-                    write(&mut self.engine, ranges, &theta)?;
-                } else if alpha == 0.0 {
-                    write(&mut self.engine, ranges, &outer)?;
-                } else {
-                    self.engine.merge(ranges, &outer, alpha)?;
-                }
-                self.residuals.get_mut(fragment).into_iter().for_each(Residual::counted);
-                self.gradients.iter_mut().for_each(Gradients::counted);
-                Ok(WorkDone::Applied)
-            }
+            Work::Merge { fragment, outer, alpha } => self.merge(fragment, &outer, alpha),
             // Adding the others' change could make a variance negative.
             Work::Rebase { fragment, .. } if self.statistics == Some(fragment) => Ok(WorkDone::Applied),
-            Work::Rebase { fragment, base, now } => {
-                // The slot has closed without this peer's contribution.
-                self.in_flight.remove(&fragment);
-                self.sent_thetas.iter_mut().for_each(|thetas| drop(thetas.remove(&fragment)));
-                let (mut theta, now) = (self.read(fragment)?, now.to_vec());
-                streaming_diloco::rebase(&mut theta, &now, &base.to_vec());
-                self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &now));
-                self.write(fragment, &theta)
-            }
+            Work::Rebase { fragment, base, now } => self.rebase(fragment, &base, &now),
             Work::Begin { fragment, outer } => {
                 let outer = outer.to_vec();
                 self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer));
@@ -186,11 +187,13 @@ impl<E: Engine> Worker<E> {
             }
             Work::PutBack { slot } => self.put_back(slot),
             Work::Reset { outer, forget } => {
-                if forget {
-                    self.forget_residuals();
+                for (sender, length) in self.senders.iter().zip(self.lengths()) {
+                    // The residual offsets a lookahead, which theta now loses.
+                    match forget || self.looks_ahead {
+                        true => sender.lend().set_residual(|| Residual::new(length)),
+                        false => sender.lend().not_counted(),
+                    }
                 }
-                self.in_flight.clear();
-                self.sent_thetas.iter_mut().for_each(BTreeMap::clear);
                 self.begin_speculation(&outer);
                 if let Some(steps) = &mut self.steps {
                     outer.iter().enumerate().for_each(|(at, outer)| steps.begin(at, &outer.to_vec()));
@@ -211,44 +214,30 @@ impl<E: Engine> Worker<E> {
             Work::SpotCheck { fragment, outer, update, samples } => {
                 self.spot_check(fragment, &outer, &update, &samples)
             }
-            Work::Save => Ok(WorkDone::Saved(self.save()?)),
+            Work::Save => {
+                let (bytes, flush) = self.save()?;
+                flush.map_or(Ok(()), |flush| flush()).map(|()| WorkDone::Saved(bytes))
+            }
             Work::Restore(bytes) => self.restore(&bytes),
         }
-    }
-
-    fn codec(&self) -> Result<Codec, EngineFailure> {
-        self.method
-            .codec()
-            .ok_or_else(|| EngineFailure::Other("this method does not send parameter differences".into()))
-    }
-
-    /// The codec of the update that is encoded with this `noise`.
-    fn codec_for(&self, noise: u64) -> Result<Codec, EngineFailure> {
-        self.fast_codec.filter(|_| noise & FAST_SLOT != 0).map_or_else(|| self.codec(), Ok)
     }
 
     fn lengths(&self) -> impl Iterator<Item = usize> {
         self.ranges.iter().map(|ranges| ranges.iter().map(Range::len).sum())
     }
 
-    fn forget_residuals(&mut self) {
-        self.residuals.clear();
-        if self.method.feedback().is_some() {
-            self.residuals = self.lengths().map(Residual::new).collect();
-        }
-    }
-
     /// The engine's state followed by the residuals. The pending residual of an undecided contribution
     /// is not saved, so a restarted peer does not know it.
-    fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
+    fn save(&mut self) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
         if self.method.is_lockstep() {
             // There is no local state to save.
-            return Ok(Vec::new());
+            return Ok((Vec::new(), None));
         }
         let momentum = self.gradients.as_ref().map(Gradients::saved);
-        let arrays: Vec<&[f32]> =
-            self.residuals.iter().map(Residual::values).chain(momentum.as_deref()).collect();
-        self.engine.save_with(&arrays)
+        let senders: Vec<_> = self.senders.iter().map(Lender::lend).collect();
+        let residuals: Vec<_> = senders.iter().filter_map(|sender| sender.counted_residual()).collect();
+        let arrays: Vec<&[f32]> = residuals.iter().map(AsRef::as_ref).chain(momentum.as_deref()).collect();
+        self.engine.start_saving(&arrays)
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<WorkDone, EngineFailure> {
@@ -256,35 +245,14 @@ impl<E: Engine> Worker<E> {
             return Ok(WorkDone::Applied);
         }
         let momentum = self.gradients.as_ref().map(Gradients::saved_len);
-        let lengths: Vec<usize> = self.lengths().take(self.residuals.len()).chain(momentum).collect();
+        let lengths: Vec<usize> =
+            self.lengths().filter(|_| self.method.feedback().is_some()).chain(momentum).collect();
         let mut arrays = self.engine.load_with(bytes, &lengths)?;
         self.gradients.iter_mut().for_each(|gradients| gradients.restore(arrays.pop().unwrap_or_default()));
-        self.residuals = arrays.into_iter().map(Residual::kept).collect();
+        for (sender, values) in self.senders.iter().zip(arrays) {
+            sender.lend().set_residual(|| Residual::kept(values));
+        }
         Ok(WorkDone::Applied)
-    }
-
-    fn encode(&mut self, fragment: usize, outer: &Array, noise: u64) -> Result<Vec<u8>, EngineFailure> {
-        let (ranges, codec) = (&self.ranges[fragment], self.codec_for(noise)?);
-        if self.statistics == Some(fragment) {
-            return self.engine.encode(ranges, outer.to_vec(), Codec::F32, noise);
-        }
-        if let Some(thetas) = &mut self.sent_thetas {
-            thetas.insert(fragment, read(&mut self.engine, ranges)?);
-        }
-        let (Some(beta), Some(residual)) = (self.method.feedback(), self.residuals.get_mut(fragment)) else {
-            return self.engine.encode(ranges, outer.to_vec(), codec, noise);
-        };
-        self.in_flight.remove(&fragment);
-        let (theta, mut delta) = (read(&mut self.engine, ranges)?, outer.to_vec());
-        streaming_diloco::subtract(&mut delta, &theta);
-        let mut bytes = Vec::with_capacity(codec.encoded_len(delta.len()) as usize);
-        residual.encode(beta, delta, codec, noise, &mut bytes)?;
-        if let Some(gamma) = self.method.kept_in_theta() {
-            residual.forget_pending();
-            let sent = InFlight { theta, outer: outer.clone(), bytes: bytes.clone(), codec, beta, gamma };
-            self.in_flight.insert(fragment, sent);
-        }
-        Ok(bytes)
     }
 
     /// What is sent stays at hand while its slot may close without it: until the method's window closed, and

@@ -10,15 +10,19 @@ use crate::session::machines::recent_norms::RecentNorms;
 #[derive(Debug, Default)]
 pub(super) struct SelfCheck {
     recent: RecentNorms,
-    /// The steps since the last one.
-    pub steps: u64,
 }
 
 impl SelfCheck {
-    /// The failure makes the session replace the local parameters and the residual.
-    pub(super) fn check(&mut self, codec: Codec, update: &[u8], outer: &Array) -> Result<(), EngineFailure> {
+    /// Judges an update of this many `steps`. The failure makes the session replace the local parameters and the residual.
+    pub(super) fn check(
+        &mut self,
+        codec: Codec,
+        update: &[u8],
+        outer: &Array,
+        steps: u64,
+    ) -> Result<(), EngineFailure> {
         let norm = decoded_norm(codec, update, outer.len())?;
-        if self.recent.accepts(norm, std::mem::take(&mut self.steps), outer) {
+        if self.recent.accepts(norm, steps, outer) {
             return Ok(());
         }
         Err(EngineFailure::Lost(

@@ -401,11 +401,76 @@ fn tern_loco_counts_only_the_contribution_that_was_merged() {
     assert_eq!(peer.sends(), [3.0, 0.0]);
     peer.outer = Array::new(&vec![2.0; zero.len()]);
     peer.done(Work::Rebase { fragment: 0, base: zero.clone(), now: peer.outer.clone() });
-    assert!(peer.worker.in_flight.is_empty());
     peer.theta()[0] -= 4.0;
     assert_eq!(peer.sends(), [7.0, 0.0]);
     peer.done(Work::Merge { fragment: 0, outer: zero, alpha: 0.0 });
     let residual = 1.0 + 0.25 * 4.0;
-    assert_eq!(peer.worker.residuals[0].values()[..2], [0.0, residual]);
+    assert_eq!(peer.worker.senders[0].lend().counted_residual().unwrap()[..2], [0.0, residual]);
     assert_eq!(peer.theta(), [0.0, -0.5 * residual]);
+}
+
+fn tern_loco() -> Method {
+    Method::TernLoCo(TernLoCo {
+        fragments: 1,
+        period: 4,
+        eta: 1.0,
+        gamma: 0.5,
+        beta: 0.25,
+        codec: CODEC,
+        overrun: 3,
+    })
+}
+
+#[test]
+fn steps_that_are_taken_while_another_thread_encodes_go_into_the_next_update() {
+    let mut peer = Peer::of(tern_loco());
+    peer.work(8.0, 4.0);
+    let (slot, outer) = (Slot { stream: 0, ordinal: 0 }, peer.outer.clone());
+    let (done, rest) =
+        peer.worker.start(Work::Encode { slot, outer: outer.clone(), estimate: None, noise: 0 });
+    assert!(matches!(done, WorkDone::Applied));
+    peer.work(9.0, 20.0);
+    let encoded = std::thread::scope(|scope| {
+        let encoding = scope.spawn(|| rest.unwrap().finish());
+        // Whichever thread is first, the merge waits for the encoding.
+        peer.done(Work::Merge { fragment: 0, outer, alpha: 0.0 });
+        encoding.join().unwrap()
+    });
+    let (WorkDone::Encoded { bytes, .. }, mut sent) = (encoded, vec![0.0; peer.outer.len()]) else {
+        panic!("not encoded")
+    };
+    CODEC.decode_into(&bytes, &mut sent).unwrap();
+    assert_eq!(sent[..2], [8.0, 0.0]);
+    assert_eq!(peer.theta(), [-1.0, -0.5 * 4.0 - 16.0]);
+}
+
+#[test]
+fn a_tern_loco_checkpoint_has_the_residual_from_before_the_update_in_flight() {
+    let mut peer = Peer::of(tern_loco());
+    peer.work(8.0, 4.0);
+    peer.sends();
+    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 0.0 });
+    peer.work(1.0, 6.0);
+    assert_eq!(peer.sends(), [0.0, 6.0 + 0.25 * 4.0]);
+    let mut again = Peer::of(tern_loco());
+    again.done(Work::Restore(peer.saved()));
+    assert_eq!(again.sends(), [0.0, 6.0 + 0.25 * 4.0]);
+}
+
+#[test]
+fn a_lookahead_moves_theta_and_is_no_part_of_the_next_update() {
+    let mut manifest = charter(tern_loco()).manifest;
+    let mut extensions = manifest.extensions();
+    extensions.lookahead = Some(1.0);
+    manifest.set_extensions(extensions);
+    let mut peer = Peer::in_session(&Charter::new(Manifest { rules: 7, ..manifest }).unwrap());
+    peer.work(8.0, 0.0);
+    peer.sends();
+    peer.outer = Array::new(&vec![-2.0; peer.outer.len()]);
+    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 1.5 });
+    assert_eq!(peer.theta(), [-2.0 - 1.5 * 2.0; 2]);
+    peer.theta()[1] -= 1.0;
+    assert_eq!(peer.sends(), [0.0, 1.0]);
+    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 1.5 });
+    assert_eq!(peer.theta(), [-2.0; 2], "without an outer step, nothing is left of it");
 }

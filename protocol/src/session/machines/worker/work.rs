@@ -40,7 +40,8 @@ pub enum Work {
         fragment: usize,
         /// Its outer parameters.
         outer: Array,
-        /// Share of the local parameters kept.
+        /// Share of the local parameters kept. With the extension `lookahead`, it is instead the multiple of the outer step by
+        /// which theta runs ahead.
         alpha: f32,
     },
     /// theta += now - base: carries uncounted work over to newer outer parameters.
@@ -144,7 +145,8 @@ pub enum WorkDone {
         found: Measurement,
     },
     /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`, and `Evaluate` without a validation set.
-    /// After `Train` or `SpotCheck`, it means that nothing was done, because the samples have not arrived yet.
+    /// After `Train` or `SpotCheck`, it means that nothing was done, because the samples have not arrived yet. After `Encode` or
+    /// `Save`, it means that the engine is free, and that the result follows.
     Applied,
     /// `Evaluate`.
     Evaluated(Evaluation),

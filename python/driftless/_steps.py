@@ -1,0 +1,135 @@
+"""The optimizer steps of a language model, as fast as its device allows and in as many passes as its memory needs."""
+
+import importlib.util
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import nn
+from torch.nn.utils.rnn import pad_sequence
+from transformers.modeling_layers import GradientCheckpointingLayer
+
+from driftless._errors import DriftlessError, logger
+
+IGNORED = -100
+# The inputs and the targets of each sequence.
+Sequences = list[tuple[torch.Tensor, torch.Tensor]]
+
+
+@dataclass(frozen=True)
+class Settings:
+    """How a device is used. `None` chooses what suits it."""
+
+    device: torch.device
+    tokens_per_pass: int
+    precision: str | None = None
+    compiles: bool | None = None
+    # The share of the time for which a GPU may be busy.
+    gpu_share: float = 1.0
+
+
+def fastest_precision(device: torch.device) -> torch.dtype:
+    """The narrowest type in which the device multiplies natively. An emulated one would be slower than float32."""
+    if device.type == "cuda" and not torch.cuda.is_bf16_supported(including_emulation=False):
+        return torch.float16 if torch.cuda.get_device_capability(device) >= (7, 0) else torch.float32
+    return {"cuda": torch.bfloat16, "mps": torch.float16}.get(device.type, torch.float32)
+
+
+def adamw(groups: Any, device: torch.device, **settings: Any) -> torch.optim.Optimizer:
+    """With the fused kernel, where there is one."""
+    return torch.optim.AdamW(groups, fused=device.type in ("cpu", "cuda", "mps", "xpu") or None, **settings)
+
+
+class Steps:
+    """Takes steps on the mean loss per learned token."""
+
+    def __init__(self, model: Any, settings: Settings) -> None:
+        self._model, self._device, self._tokens = model, settings.device, settings.tokens_per_pass
+        self._share = 1.0 if self._device.type == "cpu" else settings.gpu_share
+        self._precision = getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device)
+        self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
+        self._blocks = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
+        self._recomputes = False
+        can_compile = self._device.type == "cuda" and importlib.util.find_spec("triton") is not None
+        self.is_compiled = can_compile if settings.compiles is None else settings.compiles
+        if self.is_compiled:
+            # Without a working compiler, the blocks run as they are. Equal blocks are compiled once.
+            torch._dynamo.config.suppress_errors = True
+            for block in self._blocks:
+                block.compile(dynamic=True)
+
+    def take(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer], clip: float) -> torch.Tensor:
+        """Returns the loss, or NaN if no token is learned."""
+        loss = self.gradient(sequences, optimizers)
+        if not sequences:
+            return loss
+        for optimizer in optimizers:
+            self._scaler.unscale_(optimizer)
+        trained = (one for optimizer in optimizers for group in optimizer.param_groups for one in group["params"])
+        norm = nn.utils.clip_grad_norm_(list(trained), clip)
+        # An overflow in float16 skips the step of every optimizer.
+        if not self._scaler.is_enabled() or norm.isfinite():
+            for optimizer in optimizers:
+                self._scaler.step(optimizer)
+        self._scaler.update()
+        return loss
+
+    def gradient(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer]) -> torch.Tensor:
+        """Replaces the gradients, and returns the loss. A batch that does not fit is split further."""
+        sequences = sorted(sequences, key=lambda sequence: -len(sequence[0]))
+        while True:
+            for optimizer in optimizers:
+                optimizer.zero_grad()
+            try:
+                return self._backward(sequences)
+            except RuntimeError as error:
+                if not isinstance(error, torch.OutOfMemoryError) and "out of memory" not in str(error):
+                    raise
+            # The failed pass's tensors are free only once its exception is gone.
+            self._save_memory(sequences)
+
+    def _save_memory(self, sequences: Sequences) -> None:
+        longest = len(sequences[0][0])
+        if (tokens := min(self._tokens, longest * len(sequences))) > longest:
+            self._tokens = max(longest, tokens // 2)
+            logger.warning("a batch does not fit into the memory, so a pass now has %d tokens", self._tokens)
+        elif not self._recomputes and self._model.supports_gradient_checkpointing:
+            self._recomputes = True
+            # transformers 5 has renamed it.
+            enable = getattr(self._model, "activation_checkpointing_enable", None)
+            (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
+            for block in self._blocks:
+                # Only a block in training mode recomputes. Its layers keep their mode, and so their dropout.
+                block.training = True
+            logger.warning("one sequence does not fit into the memory, so activations are now recomputed")
+        else:
+            raise DriftlessError(f"one sequence of {longest} tokens does not fit into the memory of {self._device}")
+
+    def logits(self, inputs: torch.Tensor) -> torch.Tensor:
+        with torch.autocast(self._device.type, self._precision, enabled=self._precision != torch.float32):
+            logits: torch.Tensor = self._model(input_ids=inputs.to(self._device), use_cache=False).logits
+        return logits.float()
+
+    def _backward(self, sequences: Sequences) -> torch.Tensor:
+        learned = sum(int((targets >= 0).sum()) for _, targets in sequences)
+        total = torch.zeros((), device=self._device)
+        for inputs, targets in _passes(sequences, self._tokens):
+            begun, targets = time.monotonic(), targets.to(self._device).flatten()
+            loss = nn.functional.cross_entropy(self.logits(inputs).flatten(0, 1), targets, reduction="sum")
+            self._scaler.scale(loss / learned).backward()
+            total += loss.detach()
+            if self._share < 1:
+                torch.accelerator.synchronize(self._device)
+                time.sleep((time.monotonic() - begun) * (1 / self._share - 1))
+        return total / learned
+
+
+def _passes(sequences: Sequences, tokens: int) -> Iterator[tuple[torch.Tensor, ...]]:
+    """Pads at the end, which a causal model's earlier positions cannot see. The longest sequences come first."""
+    while sequences:
+        count = max(1, tokens // len(sequences[0][0]))
+        inputs, targets = zip(*sequences[:count], strict=True)
+        yield pad_sequence(list(inputs), batch_first=True), pad_sequence(list(targets), True, IGNORED)
+        sequences = sequences[count:]
