@@ -63,8 +63,8 @@ def built_in(folder: str, codec: str) -> Generator[Cost, None, None]:
     # A longer text would have a validation set that takes minutes.
     Path(folder, "text.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:1000])
     new = [*words.split(), "--data", f"{folder}/text.txt"]
-    settings = f"--model gpt:10-16-1024-8 --batch 1 --method tern-loco --codec {codec} --period 10 --stop-at 1M --print-manifest"
-    manifest = subprocess.check_output([*new, *settings.split()], text=True)
+    settings = f"--model gpt:10-16-1024-8 --batch 1 --method tern-loco --codec {codec} --period 10 --stop-at 1M"
+    manifest = subprocess.check_output([*new, *settings.split(), "--print-manifest"], text=True)
     # Muon would make the run ten times as long.
     manifest = re.sub(r"\n\[training.optimizer.muon\]\n.*\n", 'optimizer = "adamw"\n', manifest)
     manifest = re.sub(r"\nperiod = \d+", "\nperiod = 5", re.sub(r"\nfragments = \d+", "\nfragments = 5", manifest))
