@@ -17,7 +17,7 @@ from pathlib import Path
 import engine_checks
 import long_checks as checks
 from engine_checks import VALIDATION_LAYER
-from long_checks import DICTIONARY, HEART_DISEASE, Failures, run
+from long_checks import DICTIONARY, HEART_DISEASE, PYTHON_MANUAL, Failures, run
 from needs import PYTHON, ROOT, TARGET
 
 # Each part's files are in a folder of its name, which is also its working directory.
@@ -50,8 +50,8 @@ PARTS = {
         "root ip tc",
     ),
     "fast-lines": Part(
-        "10 processes on unequal links elect the four fast ones, lose one of them, and end with one digest.",
-        lambda: run("driftless-measure fast-lines --peers 10"),
+        "24 processes on unequal links elect the four fast ones, lose one of them, and end with one digest.",
+        lambda: run("driftless-measure fast-lines"),
         "root ip tc",
     ),
     "stalls": Part(
@@ -170,9 +170,12 @@ PARTS = {
         checks.honest_members,
     ),
     "worth": Part(
-        "Each crowd is worth at least 90% of the published figure, and the planner is within 25% of it.",
-        checks.worth,
-        DICTIONARY,
+        "Each crowd on the scale model reaches its goal, and the planner is within 25% of it.", checks.worth, DICTIONARY
+    ),
+    "worth-llama": Part(
+        "With a model and a text that nothing was tuned on, 64 peers reach 80% of their goals.",
+        checks.worth_of_llama,
+        PYTHON_MANUAL,
     ),
     "members": Part(
         "In simulated sessions of unequal, late and distant machines, none lengthens the time to a loss by over 5%:"

@@ -22,6 +22,7 @@ from needs import PYTHON, ROOT
 
 HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
 DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
+PYTHON_MANUAL = "/usr/share/doc/python3.11/html/_sources"
 
 # A loss may exceed its expected value by this many nats.
 LOSS_TOLERANCE = 0.03
@@ -117,13 +118,16 @@ def honest_members() -> Failures:
 
 
 def worth() -> Failures:
-    """The bounds are a tenth below the published figures, which miss the goals of `--check`."""
     Path("text.txt").write_bytes(gzip.decompress(Path(DICTIONARY).read_bytes()))
-    published = {4: 3.4, 16: 10.4, 64: 16.1}
-    for one in results("driftless-sim table worth --data text.txt"):
-        peers, measured = one["peers"], one["worth"]
-        yield from within(f"worth of {peers} peers", measured, 0.9 * published[peers], peers)
-        yield from within("its estimate", one["estimate"], 0.75 * measured, 1.25 * measured)
+    for options in ("", "--peers=64 --fast-lines=4", "--rough --goal=0.8", "--peers=16,64 --bandwidth=0.1"):
+        yield from run(f"driftless-sim table worth --check --data=text.txt --results=runs.jsonl {options}")
+
+
+def worth_of_llama() -> Failures:
+    Path("text.txt").write_bytes(b"".join(map(Path.read_bytes, sorted(Path(PYTHON_MANUAL).rglob("*.txt")))))
+    llama = "--model=llama:2-3-96-64 --peers=64 --seeds=1 --tuning-halvings=4 --goal=0.8"
+    for options in ("", "--fast-lines=4"):
+        yield from run(f"driftless-sim table worth --check --data=text.txt --results=runs.jsonl {llama} {options}")
 
 
 def billion(peers: int, minutes: int, least_share: float, least_rounds: int, *values: str) -> Failures:

@@ -9,7 +9,7 @@ use driftless_protocol::method::{Combine, EncodedMean, Method, StreamingDiLoCo, 
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Peers, Plan, blocked_seconds, has_fast_voters};
 
-use super::training::set_crowd_training;
+use super::training::{adjust_to_crowd, set_training};
 use super::worth::Workload;
 use super::{Choice, Crowd, Worth, muon_tokens};
 use crate::seats;
@@ -102,7 +102,9 @@ impl Search {
             let other = (f64::from(selected) > best.worth.machines).then(|| self.best_for(selected));
             best = other.filter(|other| other.worth.machines > best.worth.machines).unwrap_or(best);
         }
-        self.completed(best)
+        let mut best = self.completed(best);
+        adjust_to_crowd(&mut best.manifest, best.plan.drawn, best.plan.steps);
+        best
     }
 
     /// The number of peers beyond which twice as many would be worth less than a fifth more.
@@ -253,10 +255,16 @@ impl Search {
 
     /// The estimates for a manifest of this search, with peers whose speed is that at its batch size.
     pub(crate) fn evaluate(&self, manifest: Manifest, around: Circumstances) -> Choice {
-        // A round waits for the links of its own contributors, however rarely each is selected.
-        let Peers { contributors: all, voters, .. } = around.peers;
+        // A round waits for the links of its own contributors, however rarely each is selected. The other members download the
+        // updates from those. A result they pass on themselves, with uplinks that are otherwise idle.
+        let Peers { contributors: all, voters, followers } = around.peers;
         let contributors = all.min(manifest.max_contributors.into()).max(voters);
-        let peers = Peers { contributors, voters, followers: around.peers.count() - contributors };
+        let waiting = if manifest.combine.encoding().is_some() && contributors > voters {
+            0
+        } else {
+            all - contributors
+        };
+        let peers = Peers { contributors, voters, followers: followers + waiting };
         let plan = (self.crowd.plan)(&manifest, &Circumstances { peers, ..around });
         let workload = Workload { overhead: self.overhead(), spread: self.spread };
         Choice { worth: Worth::of(&manifest, &around, &plan, workload), manifest, around, plan }
@@ -307,11 +315,11 @@ impl Search {
         rates.map(|rate| rate.div_ceil(2)).fold(manifest.slowest_link, u64::min)
     }
 
-    /// Adds the settings that follow from the chosen ones.
+    /// Adds the settings that follow from the chosen ones, as for a few peers.
     pub(super) fn completed(&self, mut choice: Choice) -> Choice {
         let Choice { manifest, around, plan, worth } = &choice;
         let mut manifest = Sizing::limits(manifest.clone(), plan, around);
-        set_crowd_training(&mut manifest, worth.rounds * f64::from(plan.steps), plan.drawn);
+        set_training(&mut manifest, worth.rounds * f64::from(plan.steps));
         let mut extensions = manifest.extensions();
         extensions.outer_gain = true;
         manifest.set_extensions(extensions);

@@ -4,10 +4,12 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
 use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::method::Method;
 use driftless_protocol::model::ExternalShape;
 use driftless_protocol::planner::{Circumstances, Peers, plan};
 
 use super::Crowd;
+use super::training::adjust_to_crowd;
 use crate::external;
 use crate::presets::Overrides;
 use crate::settings::{ExpectedPeers, Requested, Settings, Start, decide};
@@ -48,6 +50,31 @@ fn members_that_would_lower_the_worth_become_reserves() {
     given.set_extensions(Default::default());
     let all = crowd.choose(&given);
     assert!(all.plan.drawn == 128 && machines(&chosen) > all.worth.machines, "{all:?}");
+}
+
+/// The planner tries powers of two for the contributors, so a number between them may be a little better.
+#[test]
+fn more_peers_get_no_worse_a_plan() {
+    let worths = [16, 24, 32, 64, 128]
+        .map(|peers| machines(&settings("gpt:2-4-256-256", 40_000_000, peers, 20_000.0, None)));
+    assert!(worths.is_sorted_by(|fewer, more| 0.97 * fewer <= *more), "{worths:?}");
+}
+
+/// The values are those of the table in docs/research/methods.md.
+#[test]
+fn a_crowd_gets_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period() {
+    let few = settings("gpt:4-12-768-256", 3_000_000_000, 4, 5_000.0, None).manifest;
+    let adjusted = |peers, steps| {
+        let mut manifest = few.clone();
+        adjust_to_crowd(&mut manifest, peers, steps);
+        let (Method::TernLoCo(method), extensions) = (&manifest.method, manifest.extensions()) else {
+            panic!()
+        };
+        (method.eta, manifest.training.warmup, extensions.muon_momentum, extensions.lookahead)
+    };
+    assert_eq!(adjusted(4, 2), (1.0, 0.02, None, None));
+    assert_eq!(adjusted(16, 2), (1.3, 0.04, None, Some(0.8)));
+    assert_eq!(adjusted(256, 12), (1.3, 0.04, Some(0.92), Some(0.2)));
 }
 
 #[test]

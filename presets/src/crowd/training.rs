@@ -2,6 +2,7 @@
 //! peer takes in the whole session. They were fitted at widths 32 and 64 with 200 to 2,000 steps; docs/research/methods.md has them.
 
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Training};
+use driftless_protocol::method::Method;
 use driftless_protocol::model::{Family, Model};
 
 /// The share of the budget over which the learning rate falls. A crowd has few steps, and needs most of them at the peak rate.
@@ -11,10 +12,10 @@ const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;
-/// Beyond this many peers the momentum falls, until there are four times as many.
-pub(super) const SMALL_CROWD: f64 = 16.0;
-/// The outer steps by which a large crowd trains ahead, for each round of delay.
-const LOOKAHEAD: f32 = 1.15;
+/// The outer steps by which a crowd's members train ahead, for each round of delay.
+const LOOKAHEAD: f64 = 0.8;
+/// In rounds of more steps than this, a member's own steps make up for more of the delay, and the lookahead shrinks.
+const SHORT_PERIOD: f64 = 3.0;
 /// Shorter runs get no higher learning rate than one of this many steps.
 const FEWEST_STEPS: f64 = 150.0;
 
@@ -51,20 +52,32 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
     manifest.set_extensions(extensions);
 }
 
-/// Like [`set_training`], for this many `peers` in a round. The mean of a large crowd has little noise, so it needs less momentum,
-/// to which its delay and its residuals add.
-pub(super) fn set_crowd_training(manifest: &mut Manifest, steps: f64, peers: u32) {
-    set_training(manifest, steps);
-    let largeness = (f64::from(peers) / SMALL_CROWD).log(4.0).min(1.0);
-    if largeness <= 0.0 {
+/// Adjusts the settings of [`set_training`], which are for up to four peers, to this many `peers` that take this many `steps` a round.
+///
+/// The mean of many peers has little noise. A longer outer step with lower inner rates moves it as far, and keeps each peer nearer to
+/// it. Weight decay is part of every update, so that step multiplies it too.
+pub(super) fn adjust_to_crowd(manifest: &mut Manifest, peers: u32, steps: u32) {
+    if peers <= 4 {
         return;
     }
-    let between = |small: f64, large: f64| small + largeness * (large - small);
-    manifest.training.learning_rate = rounded(between(1.0, 0.7) * f64::from(manifest.training.learning_rate));
+    // From 0 at `few` peers to 1 at four times as many.
+    let beyond = |few: f64| (f64::from(peers) / few).log(4.0).clamp(0.0, 1.0);
+    let scale = |value: &mut f32, factor: f64| {
+        *value = rounded(f64::from(*value) * (1.0 + beyond(4.0) * (factor - 1.0)));
+    };
+    let training = &mut manifest.training;
+    scale(&mut training.learning_rate, 0.45);
+    scale(&mut training.weight_decay, 0.4);
+    scale(&mut training.warmup, 2.0);
+    if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
+        scale(learning_rate, 0.85);
+    }
+    if let Method::TernLoCo(method) = &mut manifest.method {
+        scale(&mut method.eta, 1.3);
+    }
     let mut extensions = manifest.extensions();
-    extensions.muon_momentum = Some(rounded(between(0.95, 0.92)));
-    extensions.lookahead = Some(LOOKAHEAD);
-    extensions.beta1 = Some(rounded(between(BETA1.into(), 0.3)));
+    extensions.muon_momentum = (peers > 16).then(|| rounded(0.95 - 0.03 * beyond(16.0)));
+    extensions.lookahead = Some(rounded(LOOKAHEAD * (SHORT_PERIOD / f64::from(steps)).min(1.0)));
     manifest.set_extensions(extensions);
 }
 

@@ -6,14 +6,10 @@
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::planner::{Circumstances, Plan, has_fast_voters};
 
-use super::training::SMALL_CROWD;
-
 /// Training in this many steps takes twice the tokens of training in very many.
 const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
-/// With fewer rounds than this, each missing one costs more.
-const SHORT_RUN: f64 = 200.0;
 /// The largest sessions with which the estimate has been compared, as parameters and peers.
 const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
 /// No measured session had fewer rounds than this.
@@ -71,19 +67,15 @@ impl Worth {
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
         // In a large crowd, a coarse result costs less than the rounds that it saves.
-        let coarseness = 0.15 * (16.0 / peers).min(1.0).powf(0.8) / (result_bits * result_bits);
-        // Below a fifth of a bit, the residual holds an update back for so long that more rounds of fewer bits gain nothing.
-        let codecs = bits.min(1.5).powf(-0.45) * (0.2 / bits).max(1.0).sqrt() * (1.0 + coarseness);
-        let crowding = (1.0 - 1.0 / peers).powi(3) * (peers / 16.0).max(1.0).powf(0.2);
-        // A large crowd's lookahead makes up for its delay.
-        let lateness = if selected > SMALL_CROWD { 0.9 } else { 1.0 + 0.4 * delay };
-        // In a short run, the residuals never catch up.
-        let shortness = (SHORT_RUN / rounds).max(1.0).powf(0.8);
-        let excess = 70.0 * crowding * codecs * lateness * shortness / rounds.powf(0.8)
+        let coarseness = 0.25 * (16.0 / peers).min(1.0).sqrt() / result_bits.powf(1.6);
+        // A residual holds work back for a number of rounds that is inverse to the bits.
+        let codecs = (1.0 + 0.2 / bits) * (1.0 + coarseness);
+        let crowding = (1.0 - 1.0 / peers).powi(2) * (peers / 16.0).max(1.0).powf(0.3);
+        let excess = 55.0 * crowding * codecs * (1.0 + 0.5 * delay) / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
         // Even exact and immediate means fall short of one optimizer on all gradients, the more so the fewer steps each peer takes.
         let steps = tokens / (peers * batch);
-        let excess = excess + 55.0 * (peers - 1.0).powf(0.7) / steps;
+        let excess = excess + 10.0 * (peers - 1.0).powf(0.7) / steps;
 
         let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));
         let alone =

@@ -7,7 +7,9 @@ use driftless_protocol::method::{Combine, EncodedMean};
 use driftless_protocol::session::event::Command;
 use driftless_sim::World;
 use driftless_sim::faults::Fault;
+use driftless_sim::flows::Access;
 use driftless_sim::scenario::Scenario;
+use driftless_sim::setup::Setup;
 
 use crate::support::{at, closings, report, until, world};
 
@@ -16,6 +18,10 @@ const FAST: [usize; 4] = [12, 13, 14, 15];
 
 /// The last four members have fast lines and this role. One of them crashes in the second `crash`.
 fn crowd(seed: u64, role: &str, crash: Option<u64>) -> World {
+    world(setup(seed, role, crash))
+}
+
+fn setup(seed: u64, role: &str, crash: Option<u64>) -> Setup {
     let group = |count: usize, role: &str, [up, down]: [&str; 2]| {
         format!("[[peers]]\ncount = {count}\nrole = '{role}'\nstep = '1s'\nup = '{up}'\ndown = '{down}'\n")
     };
@@ -39,7 +45,7 @@ fn crowd(seed: u64, role: &str, crash: Option<u64>) -> World {
     setup.faults.extend(
         crash.map(|second| (at(1000 * second), Fault::Crash { peer: FAST[0], outputs: 0, down: None })),
     );
-    world(setup)
+    setup
 }
 
 fn voters(world: &World) -> Vec<usize> {
@@ -81,11 +87,44 @@ fn fast_lines_are_elected_and_carry_finer_updates_for_all() {
 }
 
 #[test]
+fn fast_links_that_join_as_reserves_are_elected() {
+    let mut setup = setup(1, "candidate", None);
+    let mut extensions = setup.manifest.extensions();
+    (extensions.reserves, setup.manifest.max_contributors) = (true, 8);
+    setup.manifest.set_extensions(extensions);
+    FAST.iter().for_each(|peer| setup.peers[*peer].start = at(100_000));
+    let mut world = world(setup);
+    assert!(until(&mut world, 1_200_000, |world| voters(world) == FAST), "{}", report(&world));
+    let (_, counted, length) = rounds(&mut world, 3);
+    assert_eq!((counted, length), (8, lengths(&world)[1]));
+}
+
+#[test]
 fn a_fast_line_gets_no_seat_unless_its_member_is_a_candidate() {
     let mut world = crowd(1, "contributor", None);
     let (_, counted, length) = rounds(&mut world, 11);
     assert_eq!((counted, length, voters(&world).len()), (16, lengths(&world)[0], 4));
     assert!(voters(&world).iter().all(|voter| *voter < HOMES));
+}
+
+/// A voter uploads its update to three others, and a quarter of two copies of the result.
+#[test]
+fn slow_machines_that_skip_rounds_still_pass_results_on() {
+    let mut setup = setup(1, "contributor", None);
+    for (index, peer) in setup.peers.iter_mut().enumerate().skip(4) {
+        (peer.access, peer.step) =
+            (Access { up: Some(2_500_000), down: Some(12_500_000) }, Span::seconds([1, 30, 35][index % 3]));
+    }
+    let mut world = world(setup);
+    rounds(&mut world, 8);
+    let sent = |world: &World| {
+        voters(world).iter().map(|voter| world.peers()[*voter].traffic().blobs_sent).sum::<u64>()
+    };
+    let (seated, before) = (voters(&world), sent(&world));
+    rounds(&mut world, 8);
+    let per_round = |bytes| Codec::Ternary(Ternary { bytes }).encoded_len(100_000_000) as f64;
+    let share = (sent(&world) - before) as f64 / 8.0 / (12.0 * per_round(200) + 2.0 * per_round(336));
+    assert!(voters(&world) == seated && share < 1.2, "the voters sent {share} times their part");
 }
 
 #[test]

@@ -88,8 +88,7 @@ pub(crate) fn elect(charter: &Charter, control: &mut ControlPage, items: &[Item]
 /// Gives the seat of the voter with the slowest link to a much faster candidate. Returns whether it did. A quorum must not depend
 /// on the newcomer, so all other voters have to be present.
 fn seat_faster(control: &mut ControlPage) -> bool {
-    let rates = control.seats.iter().map(|key| control.uplink(key)).zip(0..);
-    let Some((slowest, seat)) = rates.filter(|(rate, _)| *rate > 0).min() else { return false };
+    let Some((slowest, seat)) = slowest_voter(control) else { return false };
     let is_present = |(other, attendance): (usize, &Attendance)| {
         other == seat || attendance.missed == 0 && !attendance.vacant
     };
@@ -99,6 +98,25 @@ fn seat_faster(control: &mut ControlPage) -> bool {
     let best = ranked(control, Some(STEADY_SLOTS)).into_iter().next();
     let best = best.filter(|key| control.uplink(key) / FASTER >= slowest);
     best.inspect(|key| replace(control, seat, *key)).is_some()
+}
+
+/// The lowest bandwidth that a voter has declared, and its seat.
+fn slowest_voter(control: &ControlPage) -> Option<(u64, usize)> {
+    control.seats.iter().map(|key| control.uplink(key)).zip(0..).filter(|(rate, _)| *rate > 0).min()
+}
+
+/// Only a counted member can be elected. So if a reserve's link would win it a seat, this returns it, and the one of the `counted`
+/// members (ascending) whose place it takes: that with the slowest link and no seat.
+pub(crate) fn fast_reserve(control: &ControlPage, counted: &[PeerKey]) -> Option<(PeerKey, PeerKey)> {
+    let unseated = |key: &PeerKey| (!control.seats.contains(key)).then(|| (control.uplink(key), *key));
+    let is_waiting = |member: &&Member| {
+        let answers = member.missed.iter().all(|missed| u32::from(*missed) < STEADY_SLOTS);
+        member.stands && answers && counted.binary_search(&member.key).is_err()
+    };
+    let (rate, reserve) =
+        control.members.iter().filter(is_waiting).filter_map(|member| unseated(&member.key)).max()?;
+    let (replaced_rate, replaced) = counted.iter().filter_map(unseated).min()?;
+    (rate / FASTER >= slowest_voter(control)?.0.max(replaced_rate)).then_some((reserve, replaced))
 }
 
 /// Makes the owner the sole voter if it is present, and a seat that no candidate could take is not. Returns whether it did.

@@ -194,3 +194,23 @@ fn a_silent_voter_loses_its_bandwidth_and_the_fastest_candidate_replaces_it() {
     assert!(turn_seats(&mut control, false, 4));
     assert_eq!((seats(&control), control.uplink(&key(2))), (vec![1, 5, 3, 4], 0));
 }
+
+#[test]
+fn a_reserve_that_would_win_a_seat_takes_the_place_of_the_slowest_contributor() {
+    let (mut control, counted) = (page(4, 9), (1..=6).map(key).collect::<Vec<_>>());
+    for (n, rate) in (1..).zip([100, 50, 100, 100, 80, 60, 119, 0, 0]) {
+        control.set_uplink(key(n), rate);
+    }
+    let selected = |control: &mut ControlPage, counted: &[PeerKey]| {
+        control.fill_places(counted, crate::Hash([0; 32]), 6);
+        control.drawn(0, crate::Hash([0; 32]), 6).iter().map(|key| key.0[0]).collect::<Vec<_>>()
+    };
+    assert_eq!(selected(&mut control, &counted), [1, 2, 3, 4, 5, 6], "119 is not twice 60");
+    control.set_uplink(key(8), 120);
+    assert_eq!(selected(&mut control, &counted), [1, 2, 3, 4, 5, 8]);
+    control.set_uplink(key(9), 1000);
+    assert_eq!(selected(&mut control, &counted[..5]), [1, 2, 3, 4, 5, 9], "a place was free");
+    member(&mut control, 9).missed[0] = 4;
+    member(&mut control, 8).stands = false;
+    assert_eq!(selected(&mut control, &counted), [1, 2, 3, 4, 5, 6]);
+}

@@ -10,6 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::{ControlPage, Member};
+use crate::agreed::election::fast_reserve;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 
@@ -69,14 +70,22 @@ impl ControlPage {
     }
 
     /// Like [`extend_turns`](Self::extend_turns), but all of those `counted` (ascending) stay. A member that rests takes its residual
-    /// out of the training, and with a coarse codec that holds most of its work.
+    /// out of the training, and with a coarse codec that holds most of its work. Only a [`fast_reserve`] displaces one.
     pub(crate) fn fill_places(&mut self, counted: &[PeerKey], parent: Hash, maximum: usize) {
-        if let Some(draw) = self.draws.last_mut().filter(|_| self.members.len() > maximum) {
-            let (staying, others): (Vec<Member>, Vec<Member>) =
-                self.members.iter().cloned().partition(|member| counted.binary_search(&member.key).is_ok());
-            let mut selected = select_members(&others, parent, maximum.saturating_sub(staying.len()));
-            selected.extend(staying.iter().map(|member| member.key));
-            selected.sort_unstable();
+        if self.members.len() <= maximum {
+            return;
+        }
+        let (reserve, replaced) = fast_reserve(self, counted).unzip();
+        let stays = |key: PeerKey| {
+            let has_to_go = Some(key) == replaced && counted.len() >= maximum;
+            Some(key) == reserve || counted.binary_search(&key).is_ok() && !has_to_go
+        };
+        let (staying, others): (Vec<Member>, Vec<Member>) =
+            self.members.iter().cloned().partition(|member| stays(member.key));
+        let mut selected = select_members(&others, parent, maximum.saturating_sub(staying.len()));
+        selected.extend(staying.iter().map(|member| member.key));
+        selected.sort_unstable();
+        if let Some(draw) = self.draws.last_mut() {
             draw.members = Some(selected);
         }
     }

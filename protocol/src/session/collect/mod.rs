@@ -64,6 +64,7 @@ impl Collect {
     /// Handles a new head. Returns the early announcements whose slot is now open.
     pub fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
         let early = self.slots.refresh(now, cx.ground());
+        self.slots.set_voting(cx.ground(), cx.is_voter());
         self.blobs.slow = self.slots.slow_sources();
         self.begin_masked_height(now, cx);
         self.spot_checks.forget_stale(cx);

@@ -206,10 +206,16 @@ impl Swarm {
         };
         let mut peers: Vec<PeerKey> =
             cx.connected.iter().copied().filter(|key| !voters.contains(key)).collect();
-        let is_prompt_member =
-            |key: &PeerKey| cx.state.control.has_part(key) && !collect.slots.is_always_late(key);
-        if peers.iter().any(is_prompt_member) {
-            peers.retain(is_prompt_member);
+        // A member that has missed a slot may be catching up, and would take its blobs only after that.
+        let is_current = |key: &PeerKey| {
+            let member = cx.state.control.member(key).filter(|_| !collect.slots.is_always_late(key));
+            member.is_some_and(|member| member.missed.iter().all(|missed| *missed == 0))
+        };
+        let is_prompt = |key: &PeerKey| cx.state.control.has_part(key) && !collect.slots.is_always_late(key);
+        if peers.iter().any(is_current) {
+            peers.retain(is_current);
+        } else if peers.iter().any(is_prompt) {
+            peers.retain(is_prompt);
         }
         cx.shuffle(&mut peers, &block.digest);
         let (seats, all) = (voters.len(), 0..needed.len() as u16);

@@ -88,8 +88,14 @@ impl Measuring {
         }
         let is_due =
             round >= self.round.get_or_insert(round).saturating_add(rounds_to_wait(self.count, declared > 0));
-        // A member that was not counted is paused or behind.
-        let is_turn = (height + index as u64).is_multiple_of(TURNS) && control.members[index].recent & 1 == 1;
+        // A member that was not counted is paused or behind, unless it is a reserve. Of those, only the possible voters measure.
+        let member = &control.members[index];
+        let is_reserve = || {
+            let maximum = cx.charter.manifest.max_contributors.into();
+            cx.charter.features.reserves && !control.drawn(round, cx.head, maximum).contains(&cx.me)
+        };
+        let is_turn = (height + index as u64).is_multiple_of(TURNS)
+            && (member.recent & 1 == 1 || (member.stands || cx.is_voter()) && is_reserve());
         if self.probe.is_none() && is_due && is_turn && cx.state.control.members.len() > cx.voters().len() {
             (self.count, self.round) = (self.count + 1, Some(round));
             self.probe = Probe::start(now, cx, true);

@@ -47,7 +47,8 @@ impl Slots {
         // The roster of a round of secure aggregation also excuses the sites that it waited for in vain.
         let excused = if open.roster_at.is_some() { &self.behind } else { &open.excused };
         missing.retain(|member| {
-            member.missed[stream] >= misses
+            !self.misses_skips
+                && member.missed[stream] >= misses
                 && !excused.contains(&member.key)
                 && !open.late.contains(&member.key)
         });
@@ -59,6 +60,12 @@ impl Slots {
         };
         counted.into_iter().for_each(|member| self.stragglers.counted(member, control.height));
         missing.into_iter().for_each(|member| self.stragglers.missed(now, control, member, blame));
+    }
+
+    /// Records whether this peer votes on the next block. Only voters are told who skips a timed round. If the others took a slow
+    /// machine for a slow link, they would download the results that it offers from the voters instead.
+    pub(in crate::session) fn set_voting(&mut self, ground: Ground<'_>, votes: bool) {
+        self.misses_skips = self.is_timed && !votes && ground.charter.manifest.combine.encoding().is_some();
     }
 
     /// Whether new slots do not wait for a peer because it caused a timeout.

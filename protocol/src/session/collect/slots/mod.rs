@@ -131,6 +131,8 @@ pub struct Slots {
     is_paused: bool,
     /// Whether rounds are set by time.
     is_timed: bool,
+    /// Whether members may skip slots without telling this peer.
+    misses_skips: bool,
 }
 
 impl Slots {
@@ -154,6 +156,7 @@ impl Slots {
             window: charter.manifest.method.window(),
             is_paused: false,
             is_timed: false,
+            misses_skips: false,
             graces: match charter.manifest.pacing {
                 Pacing::Decoupled { quorum_percent } => vec![Grace::new(quorum_percent); streams],
                 Pacing::Uniform | Pacing::Proportional { .. } => Vec::new(),

@@ -1,4 +1,4 @@
-//! Lends a value to another thread. Whoever needs it meanwhile waits, so its users take turns in the order in which they asked.
+//! Lends a value to another thread. A thread that needs the value meanwhile blocks until it is returned.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

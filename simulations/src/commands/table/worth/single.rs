@@ -1,7 +1,7 @@
 //! The loss that one tuned machine reaches with a number of tokens.
 //!
 //! It is measured at the crowd's tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
-//! size, both learning rates and the cooldown are tuned by coordinate descent with the first seed. They are offsets from formulas of
+//! size, both learning rates, the cooldown and Muon's momentum are tuned by coordinate descent with the first seed. They are offsets from formulas of
 //! the run's length, so a run that is too long to be tuned can keep those of a shorter one. At a real speed a point
 //! stands for the time of its tokens, in which a larger batch trains more of them.
 
@@ -27,8 +27,12 @@ const REAL_STEPS: f64 = 200.0;
 /// The factor between two learning rates that are tried.
 const RATE_FACTOR: f32 = 1.6;
 
-/// Steps away from the formulas: of the batch size, Muon's learning rate, AdamW's, and the cooldown.
-type Offsets = [i32; 4];
+/// The cooldowns that are tried, and Muon's momenta. The first of those is its default.
+const COOLDOWNS: [f32; 3] = [0.4, 0.7, 1.0];
+const MOMENTA: [Option<f32>; 3] = [None, Some(0.9), Some(0.8)];
+
+/// Steps away from the formulas of the batch size, Muon's learning rate and AdamW's, and the indices of a cooldown and a momentum.
+type Offsets = [i32; 5];
 
 pub(super) struct Curve<'a> {
     task: &'a Task,
@@ -49,7 +53,7 @@ impl<'a> Curve<'a> {
         results: Option<&'a Results<Finished>>,
         longest_tuned: u32,
     ) -> Curve<'a> {
-        Curve { task, choice, results, losses: BTreeMap::new(), best: [-1, 0, -1, 2], longest_tuned }
+        Curve { task, choice, results, losses: BTreeMap::new(), best: [-1, 0, -1, 2, 0], longest_tuned }
     }
 
     /// The tokens that the machine needs for this loss. Beyond the crowd's own tokens it is not extrapolated.
@@ -78,12 +82,14 @@ impl<'a> Curve<'a> {
         }
         let (tokens, first) = (self.task.tokens >> halvings, &self.choice.seeds[..1]);
         let mut tried = BTreeMap::from([(self.best, self.measure(tokens, self.best, first)?)]);
-        let dimensions = if halvings >= self.longest_tuned { 4 } else { 0 };
+        // At a real speed, the crowd has the default momentum too.
+        let settings = if self.task.real.is_some() { 4 } else { 5 };
+        let dimensions = if halvings >= self.longest_tuned { settings } else { 0 };
         for (dimension, step) in (0..dimensions).flat_map(|dimension| [(dimension, -1), (dimension, 1)]) {
             loop {
                 let mut next = self.best;
                 next[dimension] += step;
-                if tried.contains_key(&next) || !(0..=2).contains(&next[3]) {
+                if tried.contains_key(&next) || next[3..].iter().any(|index| !(0..=2).contains(index)) {
                     break;
                 }
                 tried.insert(next, self.measure(tokens, next, first)?);
@@ -111,7 +117,7 @@ impl<'a> Curve<'a> {
     fn setup(
         &self,
         tokens: u64,
-        [batch, muon, adamw, cooldown]: Offsets,
+        [batch, muon, adamw, cooldown, momentum]: Offsets,
         seed: u64,
     ) -> Result<Setup, String> {
         let mut setup = self.task.alone(tokens, seed)?;
@@ -133,7 +139,8 @@ impl<'a> Curve<'a> {
         }
         let mut extensions = manifest.extensions();
         // One machine has no delay, so it keeps AdamW's usual momentum.
-        (extensions.beta1, extensions.cooldown) = (None, Some([0.4, 0.7, 1.0][cooldown as usize]));
+        (extensions.beta1, extensions.cooldown) = (None, Some(COOLDOWNS[cooldown as usize]));
+        extensions.muon_momentum = MOMENTA[momentum as usize];
         manifest.set_extensions(extensions);
         Ok(setup)
     }
@@ -146,12 +153,13 @@ impl<'a> Curve<'a> {
             let setup = self.setup(tokens, offsets, seed)?;
             let (manifest, model) = (&setup.manifest, format!("{:?}", setup.manifest.model));
             // What a lone engine does not read must not invalidate its results.
-            let Extensions { cooldown, beta1, beta2, .. } = manifest.extensions();
+            let Extensions { cooldown, beta1, beta2, muon_momentum, .. } = manifest.extensions();
+            let momentum = muon_momentum.map_or(String::new(), |momentum| momentum.to_string());
             // Stored results are found by this text, so it must not follow the struct's later fields.
             let schedule = format!(
                 "Extensions {{ nonce: None, repeatable: false, outer_gain: true, cooldown: {cooldown:?}, beta1: {beta1:?}, \
                  beta2: {beta2:?}, rate_scaling: None, owner: None, class_shares: None, statistics: 0, hub_datasets: None, \
-                 forwarding: false }}"
+                 forwarding: false }}{momentum}"
             );
             let settings = (
                 &model,
