@@ -246,6 +246,7 @@ REMEDIES = {
     "promtool": "for example: apt-get install prometheus",
     VALIDATION_LAYER: "for example: apt-get install vulkan-validationlayers",
     DICTIONARY: "for example: apt-get install dict-gcide",
+    PYTHON_MANUAL: "for example: apt-get install python3.11-doc",
     HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
 }
 
@@ -256,7 +257,7 @@ def is_met(need: str) -> bool:
         return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
     if need == HEART_DISEASE:
         return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
-    return Path(need).is_file() if need.startswith("/") else shutil.which(need) is not None
+    return Path(need).exists() if need.startswith("/") else shutil.which(need) is not None
 
 
 def run_part(name: str) -> list[str]:

@@ -14,7 +14,8 @@ const BETA1: f32 = 0.6;
 const REMEMBERED_TOKENS: f64 = 32_768.0;
 /// The outer steps by which a crowd's members train ahead, for each round of delay.
 const LOOKAHEAD: f64 = 0.8;
-/// In rounds of more steps than this, a member's own steps make up for more of the delay, and the lookahead shrinks.
+/// In rounds of more steps than this, a member's own steps make up for more of the delay, and the lookahead shrinks. More than 16
+/// peers also overshoot, unless Muon's rate is lower.
 const SHORT_PERIOD: f64 = 3.0;
 /// Shorter runs get no higher learning rate than one of this many steps.
 const FEWEST_STEPS: f64 = 150.0;
@@ -65,19 +66,20 @@ pub(super) fn adjust_to_crowd(manifest: &mut Manifest, peers: u32, steps: u32) {
     let scale = |value: &mut f32, factor: f64| {
         *value = rounded(f64::from(*value) * (1.0 + beyond(4.0) * (factor - 1.0)));
     };
+    let brevity = (SHORT_PERIOD / f64::from(steps)).min(1.0);
     let training = &mut manifest.training;
     scale(&mut training.learning_rate, 0.45);
     scale(&mut training.weight_decay, 0.4);
     scale(&mut training.warmup, 2.0);
     if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
-        scale(learning_rate, 0.85);
+        scale(learning_rate, 0.85 * if peers > 16 { brevity.max(0.5).sqrt() } else { 1.0 });
     }
     if let Method::TernLoCo(method) = &mut manifest.method {
         scale(&mut method.eta, 1.3);
     }
     let mut extensions = manifest.extensions();
     extensions.muon_momentum = (peers > 16).then(|| rounded(0.95 - 0.03 * beyond(16.0)));
-    extensions.lookahead = Some(rounded(LOOKAHEAD * (SHORT_PERIOD / f64::from(steps)).min(1.0)));
+    extensions.lookahead = Some(rounded(LOOKAHEAD * brevity));
     manifest.set_extensions(extensions);
 }
 

@@ -50,7 +50,7 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     (
         "With large models, {peers} home GPUs are [estimated](docs/organizers/large-sessions.md#where-a-crowd-pays) to be worth {least} to {most}. ",
         "organizers/large-sessions.md",
-        &["| 4 GPUs | 16 | {peers} |", "6.9 (10.0) | {least} (", "7.7 (10.1) | {most} ("],
+        &["| 4 GPUs | 16 | {peers} |", "7.4 (10.4) | {least} (", "7.9 (10.0) | {most} ("],
     ),
     (
         "The largest sessions had {simulated} contributors in the simulator, and {real} as real processes",

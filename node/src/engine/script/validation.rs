@@ -71,7 +71,12 @@ pub(super) fn serve(
                 };
                 let reports = &mut port.validated().reports;
                 reports.push_back((state.clone(), metrics));
-                reports.drain(..reports.len().saturating_sub(MAX_REPORTS));
+                if reports.len() > MAX_REPORTS {
+                    reports.pop_front();
+                    tracing::warn!(
+                        "the script validates faster than its metrics can be recorded; validate less often"
+                    );
+                }
             }
             (Request::Return, _) => {
                 port.validated().time += borrowed.take().map_or(Duration::ZERO, |at| at.elapsed())
