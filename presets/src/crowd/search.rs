@@ -46,6 +46,8 @@ pub(crate) struct Search {
     pub seats: Vec<u32>,
     /// Whether fewer than all members may be selected. An assumed speed is no reason to leave any of them idle.
     pub may_have_reserves: bool,
+    /// Whether the exact mean is tried beside an encoded one.
+    pub tries_exact_mean: bool,
     /// A quarter of the peers is this many times as fast as the others.
     pub spread: f64,
 }
@@ -89,7 +91,14 @@ pub(super) fn needed_fragments(model: &Model) -> u32 {
 impl Search {
     /// A search for equally fast peers, whose voters are settled.
     pub(crate) fn new(crowd: Crowd, given: Manifest) -> Search {
-        Search { crowd, given, seats: Vec::new(), may_have_reserves: false, spread: 1.0 }
+        Search {
+            crowd,
+            given,
+            seats: Vec::new(),
+            may_have_reserves: false,
+            tries_exact_mean: true,
+            spread: 1.0,
+        }
     }
 
     /// The best session. If more contributors would be worth less than fewer, the other members may be reserves.
@@ -131,8 +140,8 @@ impl Search {
         let Search { crowd, given, .. } = self;
         let peers = crowd.around.peers;
         let voters = self.seats.first().map_or(peers.voters, |seats| peers.voters.min(*seats));
-        let exact =
-            (peers.contributors <= FULL_MESH || peers.count() <= voters).then_some(vec![Combine::Mean]);
+        let exact = (self.tries_exact_mean && peers.contributors <= FULL_MESH || peers.count() <= voters)
+            .then_some(vec![Combine::Mean]);
         let encoded =
             RESULTS.map(|bytes| Combine::EncodedMean(EncodedMean { codec: ternary(bytes), pieces: 16 }));
         let families = match crowd.aggregation {

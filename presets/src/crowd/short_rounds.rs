@@ -61,4 +61,14 @@ impl Search {
         }
         Some(choice)
     }
+
+    /// The best session with an encoded mean, if the peers' speed is known and it is worth more than the `short` one. That has fewer
+    /// rounds than the exact mean with which the search compared it.
+    pub(crate) fn better_than_short_rounds(&self, short: &Choice) -> Option<Choice> {
+        let encoded =
+            self.may_have_reserves.then(|| Search { tries_exact_mean: false, ..self.clone() }.choose())?;
+        let is_better =
+            encoded.manifest.combine != Combine::Mean && encoded.worth.machines > short.worth.machines;
+        is_better.then_some(encoded)
+    }
 }

@@ -55,7 +55,7 @@ fn members_that_would_lower_the_worth_become_reserves() {
 /// The planner tries powers of two for the contributors, so a number between them may be a little better.
 #[test]
 fn more_peers_get_no_worse_a_plan() {
-    let worths = [16, 24, 32, 64, 128]
+    let worths = [8, 12, 16, 24, 32, 128]
         .map(|peers| machines(&settings("gpt:2-4-256-256", 40_000_000, peers, 20_000.0, None)));
     assert!(worths.is_sorted_by(|fewer, more| 0.97 * fewer <= *more), "{worths:?}");
 }

@@ -216,9 +216,12 @@ fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
     };
     let (seats, spread) = (seats::choices(&draft), peers.spread.unwrap_or(1.0));
     let may_have_reserves = peers.has_speed() && draft.admission != Admission::Open;
-    let search = Search { crowd, given: draft, seats, may_have_reserves, spread };
-    let usual = search.choose();
-    let short = search.for_short_rounds(&usual).filter(|_| has_overheads);
+    let search = Search { crowd, given: draft, seats, may_have_reserves, tries_exact_mean: true, spread };
+    let mut usual = search.choose();
+    let mut short = search.for_short_rounds(&usual).filter(|_| has_overheads);
+    if let Some(better) = short.as_ref().and_then(|short| search.better_than_short_rounds(short)) {
+        (usual, short) = (better, None);
+    }
     // Short rounds last as long as their exchanges. Longer ones keep their planned time, whatever the members' speeds turn out to be.
     let time = if short.is_some() { Span::ZERO } else { round_time(&usual.plan) };
     let Choice { mut manifest, around, plan, worth } = short.unwrap_or(usual);
