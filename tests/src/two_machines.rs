@@ -68,7 +68,8 @@ fn behind_symmetric_nat(internet: &Internet, test: impl FnOnce([&Person; 2], &Pe
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = creator.creates(&format!("--bootstrap {}", public.ipv4().unwrap()));
+    // On a fast machine, one joiner would complete the session before the next has a relay.
+    let (mut new, invitation) = creator.creates(&format!("--forever --bootstrap {}", public.ipv4().unwrap()));
     test([&creator, &joiner], &entry, &mut new, &invitation);
 }
 

@@ -281,13 +281,8 @@ impl Training {
             false => [all; 2],
         };
         // The best rate falls with the root of the steps that one member takes in the whole session.
-        // A script's rate may be near its limit already, and the outer gain alone is as much as two members bear then.
-        let factor =
-            |planned: u16| match (members / f32::from(planned), self.charter.manifest.model.is_external()) {
-                (ratio, true) => ratio.sqrt().min((ratio / 2.0).max(1.0)),
-                (ratio, false) => ratio.sqrt(),
-            };
-        let retuning = features.tuned_for.map_or(1.0, factor).min(MAX_RETUNING);
+        let retuning =
+            features.tuned_for.map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(MAX_RETUNING));
         // A warm-up that follows the progress is shorter by the number of members, and would be too steep for each one's batch.
         let start = 1.0 / members.max(1.0);
         let warming = self.charter.manifest.warming_up(self.counted_tokens);
