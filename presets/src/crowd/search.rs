@@ -265,7 +265,7 @@ impl Search {
     /// The estimates for a manifest of this search, with peers whose speed is that at its batch size.
     pub(crate) fn evaluate(&self, manifest: Manifest, around: Circumstances) -> Choice {
         // A round waits for the links of its own contributors, however rarely each is selected. The other members download the
-        // updates from those. A result they pass on themselves, with uplinks that are otherwise idle.
+        // updates from those. They pass a result on themselves, with uplinks that are otherwise idle.
         let Peers { contributors: all, voters, followers } = around.peers;
         let contributors = all.min(manifest.max_contributors.into()).max(voters);
         let waiting = if manifest.combine.encoding().is_some() && contributors > voters {
