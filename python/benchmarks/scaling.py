@@ -182,21 +182,18 @@ def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
     return of_peers >= GOAL * of_ddp
 
 
-def stability(name: str, run: Run, jobs: int, seeds: int) -> bool:
+def stability(name: str, run: Run, jobs: int) -> bool:
     """Two peers against one process, with equal steps each. A rate is stable if half of it is not far better."""
     grid = [replace(run, steps=500, rate=rate, warmup=warmup) for rate in (1e-3, 4e-3, 16e-3) for warmup in (0.01, 0.1)]
-    are_ahead = True
-    for one in grid:
-        single = mean_alone(one, seeds)
-        if single >= 1.05 * mean_alone(replace(one, rate=one.rate / 2), seeds):
-            continue
-        with ThreadPoolExecutor(jobs) as pool:
-            results = pool.map(together, [replace(one, seed=seed) for seed in range(seeds)], [2] * seeds)
-            peers = statistics.mean(loss for loss, _ in results)
-        setting = f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}"
-        print(f"{setting}: two peers {peers:.4f}, one process {single:.4f}", flush=True)
-        are_ahead &= peers < single
-    return are_ahead
+    stable = [one for one in grid if alone(one) < 1.05 * alone(replace(one, rate=one.rate / 2))]
+    with ThreadPoolExecutor(jobs) as pool:
+        losses = [loss for loss, _ in pool.map(together, stable, [2] * len(stable))]
+    for one, loss in zip(stable, losses, strict=True):
+        print(
+            f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}: two peers {loss:.4f}, one process {alone(one):.4f}",
+            flush=True,
+        )
+    return all(loss < alone(one) for one, loss in zip(stable, losses, strict=True))
 
 
 def main() -> None:
@@ -207,7 +204,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=1, help="sessions at a time; each needs up to a core")
     args = parser.parse_args()
     torch.set_num_threads(1)
-    check = functools.partial(worth if args.check == "worth" else stability, seeds=args.seeds)
+    check = functools.partial(worth, seeds=args.seeds) if args.check == "worth" else stability
     if behind := [
         name for name, run in tasks().items() if args.task in (None, name) and not check(name, run, args.jobs)
     ]:

@@ -27,7 +27,7 @@ const REAL_STEPS: f64 = 200.0;
 /// The factor between two learning rates that are tried.
 const RATE_FACTOR: f32 = 1.6;
 
-/// The cooldowns that are tried, and Muon's momenta. The first of those is its default.
+/// The cooldowns that are tried, and Muon's momenta. `None` is the default momentum.
 const COOLDOWNS: [f32; 3] = [0.4, 0.7, 1.0];
 const MOMENTA: [Option<f32>; 3] = [None, Some(0.9), Some(0.8)];
 
