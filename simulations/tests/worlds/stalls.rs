@@ -178,6 +178,12 @@ fn a_retry_does_not_delay_an_older_slot() {
     assert_eq!(try_out(&Draw::with_oldest_rules(1_159)), Ok(()));
 }
 
+/// The slow member of this simulation announces its updates while it still pushes them, so the voters fetch them too.
+#[test]
+fn the_fetch_of_an_update_that_was_left_out_does_not_delay_the_next_slot() {
+    assert_eq!(try_out(&Draw::new(559)), Ok(()));
+}
+
 #[test]
 fn a_member_that_was_offline_gets_the_final_model_from_a_peer_that_keeps_serving() {
     let mut setup = session(3, false);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::agreed::block::{Block, CertifiedBlock};
+use crate::agreed::block::{Block, CertifiedBlock, Payload};
 use crate::agreed::election::Sitting;
 use crate::agreed::state::State;
 use crate::basics::identity::Hash;
@@ -202,14 +202,15 @@ impl Session {
     }
 
     fn write_snapshot(&mut self, now: Time, certified: &CertifiedBlock, state: State) {
-        let (snapshot, needed) = (Snapshot { block: Some(certified.clone()), state }, self.needed_blobs());
+        let (snapshot, needed) =
+            (Snapshot { block: Some(certified.clone()), state }, self.needed_blobs(&BTreeSet::new()));
         self.follow.snapshots.store(now, &mut self.cx, snapshot, needed);
     }
 
-    /// Blobs that are announced and not in the state yet, this peer's own update among them.
-    fn needed_blobs(&self) -> BTreeSet<Hash> {
+    /// Blobs that are announced and not in the state yet, this peer's own update among them. No slot needs those that are `left_out`.
+    fn needed_blobs(&self, left_out: &BTreeSet<Hash>) -> BTreeSet<Hash> {
         let Session { cx, contribute, collect, .. } = self;
-        let mut roots = collect.roots_under_way(cx);
+        let mut roots = &collect.roots_under_way(cx) - left_out;
         roots.extend(self.follow.blobs_ahead(cx));
         roots.extend(self.decide.pending.changes.rollback().map(|rollback| rollback.root));
         if cx.is_federated() {
@@ -220,11 +221,16 @@ impl Session {
 
     /// Gives up the fetches, pushes and contributions that the new head made useless.
     fn cancel_transfers(&mut self, block: &Block) {
-        let needed = self.needed_blobs();
         // The closed slot is still among the open ones, and an equal blob may be on its way to another.
         let open = self.collect.slots.blobs().chain(self.contribute.outgoing.blobs());
         let later = open.filter(|(slot, _)| block.closings().all(|closing| closing.slot != *slot));
-        let later = later.map(|(_, root)| root).collect();
+        let later: BTreeSet<Hash> = later.map(|(_, root)| root).collect();
+        // A fetch of an update that came too late would hold up the next slot's pushes, at the pace of the slowest link.
+        let mut left_out = &self.collect.slots.roots() - &later;
+        for (root, _) in block.counted().filter_map(Payload::blob) {
+            left_out.remove(&root);
+        }
+        let needed = self.needed_blobs(&left_out);
         self.collect.forget_averaged(&mut self.cx, block, &later);
         let mut given_up = self.collect.blobs.keep(&needed, |root| self.follow.catch_up.wants_page(root));
         given_up.extend(self.contribute.outgoing.take_dropped());
