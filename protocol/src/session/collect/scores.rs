@@ -69,9 +69,10 @@ impl Scores {
         self.latest.iter().filter(move |(key, _)| key == member).map(|(_, score)| *score)
     }
 
-    /// Whether a member has one score, and that is low. A second one shows whether to blame the member or the check.
+    /// Whether a member has one score, and random values could have got that. A second one shows whether it was due to the member or
+    /// to chance.
     pub(super) fn is_doubtful(&self, member: &PeerKey) -> bool {
-        self.of(member).map(passes).eq([false])
+        self.of(member).map(is_clear).eq([false])
     }
 
     /// The scores to compare a member's with. They leave out the members that are `accused`, or that have been checked twice
@@ -159,6 +160,18 @@ mod tests {
         let with_low = |count| [vec![(1, -3.0)], high(count)].concat();
         assert_eq!(verdict(&with_low(30), -9.0, LATE), None);
         assert_eq!(verdict(&with_low(31), -9.0, LATE), Some(Defect::RaisesLoss));
+    }
+
+    /// Random signs pass one check in 44.
+    #[test]
+    fn a_narrow_first_pass_is_checked_once_more() {
+        let is_doubtful = |own: &[f32]| {
+            let (mut scores, member) = (Scores::default(), PeerKey([9; 32]));
+            own.iter().for_each(|score| scores.add(member, *score));
+            scores.is_doubtful(&member)
+        };
+        assert!(is_doubtful(&[0.5]) && is_doubtful(&[2.3]) && is_doubtful(&[f32::NAN]));
+        assert!(!is_doubtful(&[]) && !is_doubtful(&[4.0]) && !is_doubtful(&[2.3, 2.3]));
     }
 
     #[test]
