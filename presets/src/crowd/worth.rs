@@ -10,6 +10,8 @@ use driftless_protocol::planner::{Circumstances, Plan, has_fast_voters};
 const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
+/// What each peer beyond 16 adds to the excess of a crowd with very many rounds.
+const LEAST_EXCESS: f64 = 0.025;
 /// The largest sessions with which the estimate has been compared, as parameters and peers.
 const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
 /// No measured session had fewer rounds than this.
@@ -76,6 +78,8 @@ impl Worth {
         // Even exact and immediate means fall short of one optimizer on all gradients, the more so the fewer steps each peer takes.
         let steps = tokens / (peers * batch);
         let excess = excess + 10.0 * (peers - 1.0).powf(0.7) / steps;
+        // Beyond 16 peers, further rounds remove only a part of the excess.
+        let excess = excess.hypot(LEAST_EXCESS * (peers - 16.0).max(0.0));
 
         let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));
         let alone =

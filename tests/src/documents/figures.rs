@@ -46,7 +46,7 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
         &["distilgpt2 takes {full_least} to {full_most} GB in full, and {least} to {most} GB with `--lora`"],
     ),
     ("A round counts at most {peers} contributors", "organizers/large-sessions.md", &["A slot counts at most {peers} contributors"]),
-    ("and beyond {peers} they add little", BENCHMARKS, &["Beyond {peers} peers, further ones add little"]),
+    ("and beyond {peers} each adds little", BENCHMARKS, &["Beyond {peers} peers, each adds little"]),
     (
         "With large models, {peers} home GPUs are [estimated](docs/organizers/large-sessions.md#where-a-crowd-pays) to be worth {least} to {most}. ",
         "organizers/large-sessions.md",
