@@ -88,7 +88,7 @@ fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
 }
 
 /// What `driftless.create` gets for a script of this size, whose four peers share a dataset.
-fn script(parameters: u64, peers: ExpectedPeers) -> Manifest {
+fn script(parameters: u64, steps: Option<u64>, peers: ExpectedPeers) -> Manifest {
     let shape = ExternalShape { parameters, creator_group_size: 1 };
     let mut preset = external::preset(shape, Overrides::default()).unwrap();
     (preset.method, preset.training.budget_tokens) = (external::for_crowd(&preset.method, 4), 5_000_000);
@@ -97,6 +97,7 @@ fn script(parameters: u64, peers: ExpectedPeers) -> Manifest {
     let mut extensions = draft.extensions();
     (draft.admission, extensions.outer_gain) = (Admission::Invitation { issuer: founder }, true);
     draft.set_extensions(extensions);
+    draft.stop_at = steps.map(|steps| 4 * steps * u64::from(draft.training.batch));
     decide(draft, &Requested::new(Start::Script, Overrides::default(), peers)).manifest
 }
 
@@ -106,7 +107,7 @@ fn a_script_gets_a_coarser_codec_where_the_links_limit_its_rounds() {
     let home = ExpectedPeers { steps_per_second: Some(10.0), ..Default::default() };
     let fibre = ExpectedPeers { peer_up: Some(Rate::UNLIMITED), peer_down: Some(Rate::UNLIMITED), ..home };
     let [small, large, on_fibre] =
-        [script(100_000, home), script(124_000_000, home), script(124_000_000, fibre)];
+        [script(100_000, None, home), script(124_000_000, None, home), script(124_000_000, None, fibre)];
     assert!(
         bits(&large) < 1.0 && [bits(&small), bits(&on_fibre)] == [1.25; 2],
         "{:?}",
@@ -115,4 +116,15 @@ fn a_script_gets_a_coarser_codec_where_the_links_limit_its_rounds() {
     // Copies of 7 ns per parameter take at most a twentieth of a round.
     let times = [small, large].map(|manifest| manifest.features().timed_rounds.unwrap().time.0 / 100_000);
     assert_eq!(times, [5, 173]);
+}
+
+/// At ten steps a second, 250 rounds of a session of 750 steps take 0.3 s each.
+#[test]
+fn a_short_script_gets_shorter_rounds_unless_its_blocks_or_its_copies_forbid_that() {
+    let peers = ExpectedPeers { count: Some(4), steps_per_second: Some(10.0), ..Default::default() };
+    let times =
+        [(100_000, 5_000), (100_000, 750), (100_000, 100), (124_000_000, 750)].map(|(parameters, steps)| {
+            script(parameters, Some(steps), peers).features().timed_rounds.unwrap().time.0 / 10_000
+        });
+    assert_eq!(times, [50, 30, 15, 1736]);
 }

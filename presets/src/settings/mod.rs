@@ -25,9 +25,9 @@ const TOKENS_PER_PARAMETER: u64 = 20;
 const MIN_TOKENS: u64 = 1_536_000;
 /// Up to this many passes, repeated text is nearly as good as new text.
 const MAX_PASSES: u64 = 4;
-/// A round takes at least this long, so that encoding and merging stay a small part of it, ...
-const MIN_ROUND: Span = Span::millis(500);
-/// ... and at least this long for each of its blocks, which every peer has to fetch and store.
+/// A round usually takes at least this long, so that encoding and merging stay a small part of it, ...
+pub(crate) const MIN_ROUND: Span = Span::millis(500);
+/// ... and always at least this long for each of its blocks, which every peer has to fetch and store.
 const MIN_BLOCK: Span = Span::millis(150);
 
 /// What a session trains.
@@ -223,7 +223,7 @@ fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
         (usual, short) = (better, None);
     }
     // Short rounds last as long as their exchanges. Longer ones keep their planned time, whatever the members' speeds turn out to be.
-    let time = if short.is_some() { Span::ZERO } else { round_time(&usual.plan) };
+    let time = if short.is_some() { MIN_ROUND } else { round_time(&usual.plan) };
     let Choice { mut manifest, around, plan, worth } = short.unwrap_or(usual);
     extend(&mut manifest, |extensions| extensions.tuned_for = Some(plan.drawn as u16));
     set_rounds(&mut manifest, requested, time, 1);
@@ -239,7 +239,7 @@ fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
 /// The least time that gives a plan's period. Members add an eighth of their exchanges to it.
 fn round_time(Plan { pace, blobs, .. }: &Plan) -> Span {
     let exchanges = pace.period.min(pace.exchange * blobs.len() as f64);
-    Span::millis((1e3 * (pace.period - exchanges / 8.0)) as u64)
+    Span::millis((1e3 * (pace.period - exchanges / 8.0)) as u64).max(MIN_ROUND)
 }
 
 /// The defaults for scripts that share a dataset, whose draft has the method of [`external::for_crowd`].
@@ -249,8 +249,8 @@ fn for_scripts(mut manifest: Manifest, requested: &Requested) -> Settings {
         (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(external::WARMUP))
     });
     seats::arrange(&mut manifest, None);
-    let (around, TimedRounds { time, steps, .. }) =
-        (requested.peers.circumstances(&manifest), crowd::script_rounds(&manifest));
+    let around = requested.peers.circumstances(&manifest);
+    let TimedRounds { time, steps, .. } = crowd::script_rounds(&manifest, &around);
     set_rounds(&mut manifest, requested, time, steps);
     // A period that is given leaves the codec nothing to shorten.
     if manifest.features().timed_rounds.is_some() {
@@ -286,7 +286,7 @@ fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {
     }
     seats::arrange(&mut manifest, None);
     let steps = manifest.method.period();
-    set_rounds(&mut manifest, requested, Span::ZERO, steps);
+    set_rounds(&mut manifest, requested, MIN_ROUND, steps);
     if is_tuned && requested.peers.has_speed() {
         // The first leases must last for the rounds that the links allow.
         let steps = plan(&manifest, &around).steps.max(steps);
@@ -337,9 +337,7 @@ fn set_rounds(manifest: &mut Manifest, requested: &Requested, time: Span, steps:
 
 /// The nearest time that a round of this session may have.
 fn bounded_time(manifest: &Manifest, time: Span) -> Span {
-    time.max(MIN_ROUND)
-        .max(MIN_BLOCK.times(manifest.method.fragments().into()))
-        .min(manifest.deadline.maximum)
+    time.max(MIN_BLOCK.times(manifest.method.fragments().into())).min(manifest.deadline.maximum)
 }
 
 fn extend(manifest: &mut Manifest, change: impl FnOnce(&mut Extensions)) {
