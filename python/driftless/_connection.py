@@ -16,6 +16,8 @@ from driftless._errors import DriftlessError
 VERSION, REVISION = 1, 2
 # Windows has none. Its node listens on the loopback interface instead.
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
+# With a smaller buffer, the script and its node take turns at copying parameters. The system may grant less.
+_SEND_BUFFER = 1 << 21
 _open: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
 
@@ -45,6 +47,8 @@ class Connection:
     def __init__(self, status: dict[str, Any], folder: Path) -> None:
         """Attaches to the session of a data folder, of which `driftless status` has said this."""
         self._socket = socket.socket(socket.AF_UNIX if HAS_UNIX_SOCKETS else socket.AF_INET)
+        with contextlib.suppress(OSError):
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER)
         self._buffer = bytearray()
         _open.add(self._socket)
         request = {"v": 1, "command": "attach", "session": status["session"]}

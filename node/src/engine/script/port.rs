@@ -22,6 +22,8 @@ use super::validation::Validated;
 
 /// The size limit of a script's messages.
 pub(super) const MAX_LINE: u64 = 4096;
+/// The bytes that the socket should hold, so that the script can add one part of a correction while the next is sent.
+const SEND_BUFFER: usize = 1 << 21;
 /// The most steps whose samples a script is told in advance.
 const MAX_LOOKAHEAD: u64 = 1024;
 /// How long the first message may take to be sent.
@@ -143,6 +145,8 @@ impl ScriptPort {
                         folder"
                 .into());
         }
+        // A refusal only makes the copies slower.
+        let _ = socket2::SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER);
         let script = Arc::new(Script {
             stream,
             ready: OnceLock::new(),
