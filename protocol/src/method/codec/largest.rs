@@ -17,6 +17,8 @@ const SAMPLE: usize = 1 << 15;
 const DEVIATIONS: f64 = 5.0;
 /// Values tested together when few are kept, so that most groups can be skipped.
 const ROW: usize = 16;
+/// Values whose comparisons fill one word.
+const WORD: usize = u64::BITS as usize;
 /// The distance from the previous chunk's threshold at which bisection starts: 1/64 of an octave.
 const NEAR: u32 = 1 << 17;
 
@@ -167,6 +169,15 @@ fn as_large(chunk: &[f32], least: u32) -> usize {
     chunk.iter().map(|value| u32::from(magnitude(*value) as i32 >= least)).sum::<u32>() as usize
 }
 
+/// A bit for each magnitude that is at least `least`, the first value's lowest.
+#[inline]
+fn bits_as_large(values: &[f32; WORD], least: u32) -> u64 {
+    let flags = values.map(|value| u8::from(magnitude(value) as i32 >= least as i32));
+    // The product gathers the lowest bits of eight bytes in its highest byte.
+    let gathered = |flags: &[u8; 8]| u64::from_le_bytes(*flags).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+    flags.as_chunks().0.iter().rev().fold(0, |bits, flags| bits << 8 | gathered(flags))
+}
+
 /// The values selected so far.
 struct Taken<'a> {
     places: &'a mut [[u8; 4]],
@@ -191,20 +202,19 @@ impl Taken<'_> {
                 equal -= usize::from(same);
                 self.offer(position, *value, magnitude(*value) > least || same);
             }
-        } else if self.places.len() * ROW < chunk.len() {
-            for (row, values) in chunk.chunks(ROW).enumerate() {
-                if magnitude(super::largest_magnitude(values)) >= least {
-                    self.take_from(values, row * ROW, least);
-                }
-            }
-        } else {
-            self.take_from(chunk, 0, least);
+            return;
         }
-    }
-
-    fn take_from(&mut self, values: &[f32], start: usize, least: u32) {
-        for (position, value) in values.iter().enumerate() {
-            self.offer(start + position, *value, magnitude(*value) >= least);
+        let (words, rest) = chunk.as_chunks::<WORD>();
+        for (start, values) in (0..).step_by(WORD).zip(words) {
+            let mut kept = bits_as_large(values, least);
+            while kept != 0 {
+                let at = kept.trailing_zeros() as usize;
+                self.offer(start + at, values[at], true);
+                kept &= kept - 1;
+            }
+        }
+        for (position, value) in (WORD * words.len()..).zip(rest) {
+            self.offer(position, *value, magnitude(*value) >= least);
         }
     }
 }
