@@ -253,10 +253,14 @@ impl CandidateJob {
             Some(encoding) => self.apply_result(encoding, slot, &mut arrays, read).map(|()| Vec::new())?,
             None => self.apply_contributions(aggregation, &mut arrays, read)?,
         };
+        let mut replaced = Vec::new();
         for (array, values) in self.state.arrays.iter_mut().zip(arrays) {
-            array[fragment] = Array::finite(self.threads, &values).ok_or(CandidateError::NotFinite(slot))?;
+            let new =
+                Array::finite(self.threads, &values, &self.buffers).ok_or(CandidateError::NotFinite(slot))?;
+            replaced.push(std::mem::replace(&mut array[fragment], new));
             self.buffers.give_back(values);
         }
+        Array::retire(replaced, &self.buffers);
         Ok(pieces)
     }
 

@@ -112,7 +112,7 @@ fn speed_of_averaging() {
             let mut arrays = [state.to_vec_on(threads, &Default::default())];
             let mean = encoding.decode(threads, &pieces, values).unwrap();
             OuterOptimizer::Descent { eta: 1.0 }.step(&mut arrays, &mean);
-            assert!(Array::finite(threads, &arrays[0]).is_some());
+            assert!(Array::finite(threads, &arrays[0], &Default::default()).is_some());
         });
         let mut dense = random(values, 2);
         let result = nanoseconds(&mut || {
