@@ -72,8 +72,9 @@ class Connection:
             mismatch = "the running node is from another release of Driftless; end it with `driftless stop`"
             raise DriftlessError(self.description.get("error", mismatch))
 
-    def send(self, message: dict[str, Any] | torch.Tensor) -> None:
-        data = _bytes_of(message) if isinstance(message, torch.Tensor) else json.dumps(message).encode() + b"\n"
+    def send(self, message: dict[str, Any] | torch.Tensor, payload: bytes = b"") -> None:
+        """Sends a tensor's values, or a line and its `payload`."""
+        data = json.dumps(message).encode() + b"\n" + payload if isinstance(message, dict) else _bytes_of(message)
         # If the node has hung up, the next read returns its last message.
         with contextlib.suppress(ConnectionError):
             self._socket.sendall(data)

@@ -43,10 +43,12 @@ class Group:
         if self.size > 1:
             dist.broadcast(values, src=0, group=self._gloo)
 
-    def mean(self, values: torch.Tensor) -> torch.Tensor:
-        if self.size > 1:
-            dist.all_reduce(values, group=self._gloo)
-        return values / self.size
+    def mean(self, values: list[float]) -> list[float]:
+        if self.size == 1:
+            return values
+        sums = torch.tensor(values, dtype=torch.float32, device="cpu")
+        dist.all_reduce(sums, group=self._gloo)
+        return (sums / self.size).tolist()
 
 
 def is_sharded(tensor: torch.Tensor) -> bool:

@@ -1,8 +1,10 @@
 """This script as a member of a session: it carries out the node's commands between its training steps."""
 
 import contextlib
+import math
 import os
 import tempfile
+from array import array
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -139,21 +141,21 @@ class Member:
 
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
-        means = self.group.mean(torch.stack([loss.float().cpu() for loss in losses]))
+        # A script waits for this after every order, and each operation on a tensor would add to that.
+        means = array("f", self.group.mean([loss.item() for loss in losses]))
         self._count_skipped(means)
-        if not means.isfinite().all():
+        if not all(map(math.isfinite, means)):
             if not self._parameters.are_finite():
                 raise DriftlessError("training has diverged, and its parameters were not sent; lower the learning rate")
             # A GradScaler has skipped the step.
             self._parameters.repair_statistics()
-            means = means.where(means.isfinite(), self._last_loss)
-        self._last_loss = float(means[-1])
-        self._send({"request": "losses"})
-        self._send(means)
+            means = array("f", (mean if math.isfinite(mean) else self._last_loss for mean in means))
+        self._last_loss = means[-1]
+        self._send({"request": "losses"}, means.tobytes())
 
-    def _count_skipped(self, losses: torch.Tensor) -> None:
-        for is_finite in losses.isfinite().tolist():
-            self._skipped = 0 if is_finite else self._skipped + 1
+    def _count_skipped(self, losses: Sequence[float]) -> None:
+        for loss in losses:
+            self._skipped = 0 if math.isfinite(loss) else self._skipped + 1
             if self._skipped == MAX_SKIPPED_STEPS:
                 logger.warning(
                     "the loss has not been finite for %d steps in a row, so this peer trains nothing; "
@@ -161,9 +163,9 @@ class Member:
                     self._skipped,
                 )
 
-    def _send(self, message: dict[str, Any] | torch.Tensor) -> None:
+    def _send(self, message: dict[str, Any] | torch.Tensor, payload: bytes = b"") -> None:
         if self._connection is not None:
-            self._connection.send(message)
+            self._connection.send(message, payload)
 
     def _next_command(self, connection: Connection) -> dict[str, Any]:
         return connection.receive(self.node.explain_wait)

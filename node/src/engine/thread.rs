@@ -25,6 +25,15 @@ pub(crate) fn slow_down(step: Duration) {
     LEAST_STEP.get_or_init(|| step);
 }
 
+/// Where an engine's steps run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Steps {
+    /// In this process, so the compute thread gives way to other work.
+    Here,
+    /// In a script, which stands still while the compute thread waits for a core. So that thread keeps its priority.
+    InScript,
+}
+
 /// Sends commands to the compute thread, one at a time. The thread ends when this is dropped and its last
 /// command is done.
 pub struct ComputeWorker {
@@ -42,7 +51,7 @@ impl ComputeWorker {
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
         // The caller could not receive the result of a remainder.
-        Ok(ComputeWorker::spawn(Gate::new(engine, charter, Arc::default())?, answers, None))
+        Ok(ComputeWorker::spawn(Gate::new(engine, charter, Arc::default())?, Steps::Here, answers, None))
     }
 
     /// Starts the thread for any engine, behind the privacy gate of `site`. The session also needs the inputs from
@@ -50,15 +59,22 @@ impl ComputeWorker {
     pub(crate) fn start_for(
         site: Arc<Site>,
         engine: impl Engine + Send + 'static,
+        steps: Steps,
         charter: &Charter,
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
         // Each fragment and a checkpoint may have a remainder.
-        Ok(ComputeWorker::spawn(Gate::new(engine, charter, site)?, answers, Some(charter.lengths.len() + 1)))
+        Ok(ComputeWorker::spawn(
+            Gate::new(engine, charter, site)?,
+            steps,
+            answers,
+            Some(charter.lengths.len() + 1),
+        ))
     }
 
     fn spawn(
         gate: Gate<impl Engine + Send + 'static>,
+        steps: Steps,
         answers: mpsc::Sender<Input>,
         remainders: Option<usize>,
     ) -> ComputeWorker {
@@ -68,6 +84,9 @@ impl ComputeWorker {
         let thread = std::thread::Builder::new()
             .name("compute".into())
             .spawn(move || {
+                if steps == Steps::Here {
+                    driftless_compute::give_way();
+                }
                 std::thread::scope(|scope| work(gate, &receiver, &answers, results.as_ref(), scope))
             })
             .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
@@ -104,7 +123,6 @@ fn work<'scope>(
     results: Option<&'scope mpsc::Sender<ExtendedInput>>,
     scope: &'scope Scope<'scope, '_>,
 ) {
-    driftless_compute::give_way();
     // A burst includes the wait for its command, in which the rest of the process works.
     let mut burst = Burst::begin();
     while let Ok(work) = jobs.recv() {
@@ -138,7 +156,11 @@ fn finish_beside<'scope>(
     // This fails only if the session has ended.
     let report = move |done| drop(results.blocking_send(ExtendedInput::Finished(slot, done)));
     let thread = std::thread::Builder::new().name("exchange".into());
-    if let Err(error) = thread.spawn_scoped(scope, move || report(remainder.finish())) {
+    let finish = move || {
+        driftless_compute::give_way();
+        report(remainder.finish());
+    };
+    if let Err(error) = thread.spawn_scoped(scope, finish) {
         report(WorkDone::Failed(EngineFailure::Other(format!("cannot start a thread: {error}"))));
     }
 }

@@ -16,7 +16,7 @@ use crate::engine::detached::open_copies;
 use crate::engine::device::Compute;
 use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
 use crate::engine::table::TableReader;
-use crate::engine::thread::ComputeWorker;
+use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in};
 use crate::privacy::DatasetSize;
@@ -60,7 +60,8 @@ impl Node {
         engine: impl Engine + Send + 'static,
         rows: u64,
     ) -> Result<SessionHandle, NodeError> {
-        let start = move |prepared: &Prepared, answers| Ok(started(prepared, engine, rows, answers)?);
+        let start =
+            move |prepared: &Prepared, answers| Ok(started(prepared, engine, Steps::Here, rows, answers)?);
         self.run(session, options, Box::new(start)).await
     }
 
@@ -93,10 +94,11 @@ impl Node {
 fn started(
     prepared: &Prepared,
     engine: impl Engine + Send + 'static,
+    steps: Steps,
     rows: u64,
     answers: Sender<Input>,
 ) -> Result<Trainer, LayoutError> {
-    let worker = ComputeWorker::start_for(prepared.site.clone(), engine, &prepared.charter, answers)?;
+    let worker = ComputeWorker::start_for(prepared.site.clone(), engine, steps, &prepared.charter, answers)?;
     Ok(Trainer { worker: Some(worker), rows: Some(rows), ..Trainer::default() })
 }
 
@@ -149,7 +151,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
         engine.ramp(RAMP);
     }
     let rows = engine.held_rows();
-    Ok(Trainer { validating, ..started(prepared, engine, rows, answers)? })
+    Ok(Trainer { validating, ..started(prepared, engine, Steps::Here, rows, answers)? })
 }
 
 fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
@@ -172,5 +174,5 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
     // A site that restarts must not begin with the same samples each time.
     let [a, b, c, d, ..] = entropy()?;
     let engine = ScriptEngine::new(port.clone(), charter, batches, u32::from_le_bytes([a, b, c, d]).into())?;
-    Ok(Trainer { rows: None, script: Some(port), ..started(prepared, engine, 0, answers)? })
+    Ok(Trainer { rows: None, script: Some(port), ..started(prepared, engine, Steps::InScript, 0, answers)? })
 }
