@@ -97,6 +97,22 @@ def test_a_lone_peer_without_compression_takes_the_steps_of_plain_pytorch(folder
     assert model.second.weight is model.first.weight
 
 
+def test_corrections_of_several_pages_reach_their_places_and_no_checkpoint_holds_the_residual(folders):
+    # The tensors end inside the node's pages of 262,144 values.
+    model = nn.ParameterDict({"b": torch.zeros(300_000), "c": torch.zeros(5), "a": torch.zeros(270_000)})
+    moves = {name: torch.randn_like(tensor) for name, tensor in model.items()}
+    with create(folders[0], model, torch.optim.SGD(model.parameters()), period=4, epochs=4) as peer:
+        for step, _ in enumerate(peer.batches(regression())):
+            for name, move in moves.items() if step == 0 else []:
+                model[name].data += move
+            peer.step(1.0)
+    # Error feedback drops nothing, so the lossy updates add up to the one move.
+    assert all(torch.allclose(model[name], move, atol=0.01) for name, move in moves.items())
+    # A checkpoint of this size has the outer parameters, and the residual would double it.
+    sizes = [path.stat().st_size for path in folders[0].glob("sessions/*/checkpoints/*")]
+    assert sizes and max(sizes) < 1.1 * 4 * 570_005
+
+
 def test_the_loader_prefetches_right_guesses_and_discards_wrong_ones():
     loader = Loader(range(100), {"num_workers": 2})
     batches = [(index, index + 1) for index in range(0, 100, 2)]

@@ -216,6 +216,15 @@ impl<E: Engine> Engine for Noised<E> {
         self.engine.add_correction(ranges, correction)
     }
 
+    fn add_pages(
+        &mut self,
+        ranges: &[Range<usize>],
+        correction: &mut [f32],
+        complete: &mut dyn FnMut(usize, &mut [f32]),
+    ) -> Result<(), EngineFailure> {
+        self.engine.add_pages(ranges, correction, complete)
+    }
+
     fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
         self.engine.merge(ranges, outer, alpha)
     }
@@ -234,6 +243,10 @@ impl<E: Engine> Engine for Noised<E> {
 
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
         self.engine.load(bytes)
+    }
+
+    fn loads_checkpoints(&self) -> bool {
+        self.engine.loads_checkpoints()
     }
 
     fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use driftless_compute::{Corpus, shuffled_index};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::PAGE_VALUES;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
     Engine, EngineFailure, Evaluation, Samples, corrected,
@@ -87,6 +88,41 @@ impl ScriptEngine {
         if written == 0 && self.latest.1 > 0 { Err(gone()) } else { Ok(script) }
     }
 
+    /// The attached script, unless it is too old to add values itself.
+    fn script_that_adds(&mut self) -> Result<Option<Arc<Script>>, EngineFailure> {
+        Ok(Some(self.script(0)?).filter(|script| script.ready.get().is_some_and(Ready::has_second_revision)))
+    }
+
+    /// Sends the values to add at `ranges`. Each of their `parts` is asked for only when the one before it has been sent.
+    fn add<'a>(
+        &self,
+        script: &Arc<Script>,
+        ranges: &[Range<usize>],
+        mut parts: impl Iterator<Item = &'a [f32]>,
+    ) -> Result<(), EngineFailure> {
+        let mut part: &[f32] = &[];
+        let mut send = |range: &Range<usize>| {
+            script.send(&json!({ "command": "add", "start": range.start, "end": range.end }))?;
+            let mut missing = range.len();
+            while missing > 0 {
+                if part.is_empty() {
+                    part = parts.next().ok_or(io::ErrorKind::UnexpectedEof)?;
+                }
+                let values = part.split_off(..missing.min(part.len())).unwrap_or_default();
+                (&script.stream).write_all(bytemuck::cast_slice(values))?;
+                missing -= values.len();
+            }
+            Ok(())
+        };
+        ranges.iter().try_for_each(&mut send).map_err(|error| self.disconnect(script, &error))
+    }
+
+    fn disconnect(&self, script: &Arc<Script>, error: &io::Error) -> EngineFailure {
+        tracing::debug!(%error, "the training script has disconnected");
+        self.port.detach(script);
+        gone()
+    }
+
     /// Sends a command with its payload, and fills `reply`.
     fn call(
         &self,
@@ -106,11 +142,7 @@ impl ScriptEngine {
             validation::serve(&self.port, script, &mut requests, state.as_ref(), &self.fragments)?;
             requests.read_exact(reply)
         };
-        exchange().map_err(|error| {
-            tracing::debug!(%error, "the training script has disconnected");
-            self.port.detach(script);
-            gone()
-        })
+        exchange().map_err(|error| self.disconnect(script, &error))
     }
 
     /// The positions of `steps` steps, and those that probably follow.
@@ -194,20 +226,28 @@ impl Engine for ScriptEngine {
         self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
     }
 
-    fn add_correction(
+    fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
+        match self.script_that_adds()? {
+            Some(script) => self.add(&script, ranges, std::iter::once(correction)),
+            None => corrected(self, ranges, correction),
+        }
+    }
+
+    fn add_pages(
         &mut self,
         ranges: &[Range<usize>],
-        mut correction: &[f32],
+        correction: &mut [f32],
+        complete: &mut dyn FnMut(usize, &mut [f32]),
     ) -> Result<(), EngineFailure> {
-        let script = self.script(0)?;
-        if !script.ready.get().is_some_and(Ready::has_second_revision) {
+        let pages = correction.chunks_mut(PAGE_VALUES).enumerate().map(|(index, page)| {
+            complete(index, page);
+            &*page
+        });
+        let Some(script) = self.script_that_adds()? else {
+            pages.for_each(drop);
             return corrected(self, ranges, correction);
-        }
-        ranges.iter().try_for_each(|range| {
-            let command = json!({ "command": "add", "start": range.start, "end": range.end });
-            let values = correction.split_off(..range.len()).unwrap_or_default();
-            self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
-        })
+        };
+        self.add(&script, ranges, pages)
     }
 
     /// The script saves its own state, and loads it before it attaches.
@@ -215,6 +255,10 @@ impl Engine for ScriptEngine {
         let (script, mut done) = (self.script(0)?, vec![0]);
         self.call(&script, &json!({ "command": "save" }), &[], &mut done)?;
         Ok(done)
+    }
+
+    fn loads_checkpoints(&self) -> bool {
+        false
     }
 
     fn load(&mut self, _: &[u8]) -> Result<(), EngineFailure> {

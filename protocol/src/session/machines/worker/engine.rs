@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::agreed::state::PAGE_VALUES;
 use crate::method::codec::{Codec, CodecError};
 use crate::method::one_byte::Direction;
 use crate::method::streaming_diloco;
@@ -61,6 +62,18 @@ pub trait Engine {
     fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
         corrected(self, ranges, correction)
     }
+    /// Like [`Engine::add_correction`], for values that `complete` has yet to finish. It takes each page's index and values, once.
+    /// An engine in another process can add one page while the next is finished.
+    #[doc(hidden)]
+    fn add_pages(
+        &mut self,
+        ranges: &[Range<usize>],
+        correction: &mut [f32],
+        complete: &mut dyn FnMut(usize, &mut [f32]),
+    ) -> Result<(), EngineFailure> {
+        correction.chunks_mut(PAGE_VALUES).enumerate().for_each(|(index, page)| complete(index, page));
+        self.add_correction(ranges, correction)
+    }
     /// `outer` minus the parameters at `ranges`, encoded as [`Codec::encode`] does.
     fn encode(
         &mut self,
@@ -85,6 +98,11 @@ pub trait Engine {
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure>;
     /// Restores what `save` returned.
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure>;
+    /// Whether a checkpoint is ever loaded into this engine. If not, the method's own arrays are left out of it.
+    #[doc(hidden)]
+    fn loads_checkpoints(&self) -> bool {
+        true
+    }
     /// Like [`Engine::save`], with the method's own arrays. An engine that writes to a file can avoid copying them.
     #[doc(hidden)]
     fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {

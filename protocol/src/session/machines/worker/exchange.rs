@@ -94,10 +94,11 @@ impl<E: Engine> Worker<E> {
             if self.looks_ahead && self.statistics != Some(fragment) { (0.0, alpha) } else { (alpha, 0.0) };
         let (ranges, mut sender) = (&self.ranges[fragment], self.senders[fragment].lend());
         self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer.to_vec()));
+        let buffers = sender.buffers.clone();
         match sender.counted(outer, alpha, lookahead) {
-            Some(correction) => {
-                self.engine.add_correction(ranges, &correction)?;
-                sender.buffers.give_back(correction);
+            Some((mut correction, mut complete)) => {
+                self.engine.add_pages(ranges, &mut correction, &mut complete)?;
+                buffers.give_back(correction);
             }
             None if alpha == 0.0 => write(&mut self.engine, ranges, &outer.to_vec())?,
             None => self.engine.merge(ranges, &outer.to_vec(), alpha)?,

@@ -233,6 +233,9 @@ impl<E: Engine> Worker<E> {
             // There is no local state to save.
             return Ok((Vec::new(), None));
         }
+        if !self.engine.loads_checkpoints() {
+            return Ok((self.engine.save()?, None));
+        }
         let momentum = self.gradients.as_ref().map(Gradients::saved);
         let senders: Vec<_> = self.senders.iter().map(Lender::lend).collect();
         let residuals: Vec<_> = senders.iter().filter_map(|sender| sender.counted_residual()).collect();

@@ -140,37 +140,38 @@ impl Sender {
         self.check.as_mut().map_or(Ok(()), |check| check.check(codec, update, outer, steps))
     }
 
-    /// The last contribution was counted, and gave these outer parameters. Returns what has to be added to theta, if the merge keeps
-    /// the steps since then. Theta also gets `lookahead` times the outer step, which the next contribution leaves out again.
-    pub(super) fn counted(&mut self, outer: &Array, alpha: f32, lookahead: f32) -> Option<Vec<f32>> {
+    /// The last contribution was counted, and gave these outer parameters. If the merge keeps the steps since then, returns an array
+    /// and the function that turns each of its pages into what has to be added to theta. Theta also gets `lookahead` times the outer
+    /// step, which the next contribution leaves out again.
+    pub(super) fn counted(
+        &mut self,
+        outer: &Array,
+        alpha: f32,
+        lookahead: f32,
+    ) -> Option<(Vec<f32>, impl FnMut(usize, &mut [f32]))> {
         self.feedback.iter_mut().for_each(|feedback| feedback.residual.counted());
-        match self.sent.take()? {
-            Sent::Theta(mut theta) => {
-                update(&mut theta, outer, |theta, outer| {
-                    *theta = outer - (*theta + alpha * (outer - *theta))
-                });
-                Some(theta)
-            }
-            Sent::TernLoCo(InFlight { anchor: mut correction, outer: before, .. }) => {
-                match self.feedback.as_mut().filter(|_| lookahead > 0.0) {
-                    None => update(&mut correction, outer, |anchor, outer| *anchor = outer - *anchor),
-                    Some(Feedback { residual, beta, .. }) => {
-                        let own = correction
-                            .chunks_mut(PAGE_VALUES)
-                            .zip(residual.values_mut().chunks_mut(PAGE_VALUES));
-                        for ((anchors, rests), (now, before)) in own.zip(pages(outer).zip(pages(&before))) {
-                            for ((anchor, rest), (now, before)) in
-                                anchors.iter_mut().zip(rests).zip(now.iter().zip(before))
-                            {
-                                let ahead = lookahead * (now - before);
-                                (*anchor, *rest) = (now - *anchor + ahead, *rest + ahead / *beta);
-                            }
-                        }
+        let (correction, before) = match self.sent.take()? {
+            Sent::Theta(theta) => (theta, None),
+            Sent::TernLoCo(InFlight { anchor, outer, .. }) => (anchor, Some(outer)),
+        };
+        let mut feedback = self.feedback.as_mut().filter(|_| lookahead > 0.0);
+        let complete = move |page: usize, values: &mut [f32]| {
+            let values = values.iter_mut().zip(outer.pages()[page].values());
+            match (&before, &mut feedback) {
+                (None, _) => values.for_each(|(theta, now)| *theta = now - (*theta + alpha * (now - *theta))),
+                (Some(_), None) => values.for_each(|(anchor, now)| *anchor = now - *anchor),
+                (Some(before), Some(Feedback { residual, beta, .. })) => {
+                    let (rests, beta) = (&mut residual.values_mut()[page * PAGE_VALUES..], *beta);
+                    for (((anchor, now), before), rest) in
+                        values.zip(before.pages()[page].values()).zip(rests)
+                    {
+                        let ahead = lookahead * (now - before);
+                        (*anchor, *rest) = (now - *anchor + ahead, *rest + ahead / beta);
                     }
                 }
-                Some(correction)
             }
-        }
+        };
+        Some((correction, complete))
     }
 
     /// The last contribution will not be counted, so its work goes into the next one.

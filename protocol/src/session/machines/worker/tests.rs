@@ -457,13 +457,31 @@ fn a_tern_loco_checkpoint_has_the_residual_from_before_the_update_in_flight() {
     assert_eq!(again.sends(), [0.0, 6.0 + 0.25 * 4.0]);
 }
 
-#[test]
-fn a_lookahead_moves_theta_and_is_no_part_of_the_next_update() {
+fn looking_ahead(width: u32) -> Peer {
     let mut manifest = charter(tern_loco()).manifest;
+    manifest.model = Model::Gpt(GptShape { layers: 1, heads: 1, width, context: 4, vocabulary: 256 });
     let mut extensions = manifest.extensions();
     extensions.lookahead = Some(1.0);
     manifest.set_extensions(extensions);
-    let mut peer = Peer::in_session(&Charter::new(Manifest { rules: 7, ..manifest }).unwrap());
+    Peer::in_session(&Charter::new(Manifest { rules: 7, ..manifest }).unwrap())
+}
+
+#[test]
+fn each_page_of_a_merge_gets_its_own_values() {
+    let mut peer = looking_ahead(160);
+    assert_eq!(peer.outer.pages().len(), 2);
+    peer.sends();
+    let times = |factor: f32| (0..peer.outer.len()).map(|at| factor * at as f32).collect::<Vec<_>>();
+    // From zeros, theta goes one outer step further, and beta = 1/4 of the residual has to take that back.
+    let (outer, theta, residual) = (Array::new(&times(1.0)), times(2.0), times(4.0));
+    peer.done(Work::Merge { fragment: 0, outer, alpha: 1.0 });
+    assert!(peer.worker.read(0).unwrap() == theta);
+    assert!(*peer.worker.senders[0].lend().counted_residual().unwrap() == residual);
+}
+
+#[test]
+fn a_lookahead_moves_theta_and_is_no_part_of_the_next_update() {
+    let mut peer = looking_ahead(4);
     peer.work(8.0, 0.0);
     peer.sends();
     peer.outer = Array::new(&vec![-2.0; peer.outer.len()]);
