@@ -1,8 +1,8 @@
 """Compares peers that have the defaults with one process and with DDP, for a Transformer and a CNN under AdamW.
 
 Each peer is a process with a node, on a home link with a round trip of 50 ms, and its steps are padded to a tenth of a
-second. DDP is one process with four times the batch, which takes the same steps as four ranks. It needs root, and
-python/examples on the PYTHONPATH.
+second. DDP's four ranks take turns in one process, and their communication is free. It needs root, and python/examples
+on the PYTHONPATH.
 """
 
 import argparse
@@ -66,7 +66,7 @@ class Run:
     steps: int
     rate: float = 7e-3
     warmup: float = 0.05
-    batch: int = BATCH
+    ranks: int = 1
     seed: int = 0
 
     def start(self) -> tuple[nn.Module, torch.optim.Optimizer]:
@@ -75,12 +75,16 @@ class Run:
         return model, torch.optim.AdamW(model.parameters(), self.rate, fused=True)
 
     def step(self, model: nn.Module, optimizer: Any, batch: Iterable[torch.Tensor], progress: float) -> torch.Tensor:
-        x, y = batch
         decay = (1 + math.cos(math.pi * max(0, progress - self.warmup) / (1 - self.warmup))) / 2
         optimizer.param_groups[0]["lr"] = self.rate * min(progress / self.warmup, decay)
-        loss = nn.functional.cross_entropy(model(x), y.flatten())
         optimizer.zero_grad()
-        loss.backward()
+        # As in DDP, BatchNorm sees one rank's samples at a time, and the running statistics are those of one rank.
+        buffers = [(buffer, buffer.clone()) for buffer in model.buffers()]
+        for x, y in zip(*(part.split(BATCH) for part in batch), strict=True):
+            for buffer, earlier in buffers:
+                buffer.copy_(earlier)
+            loss = nn.functional.cross_entropy(model(x), y.flatten())
+            (loss / self.ranks).backward()
         optimizer.step()
         return loss
 
@@ -101,8 +105,9 @@ def tasks() -> dict[str, Run]:
 @functools.cache
 def alone(run: Run) -> float:
     model, optimizer = run.start()
-    order = torch.cat([torch.randperm(len(run.dataset)) for _ in range(run.steps * run.batch // len(run.dataset) + 1)])
-    for step, indices in enumerate(order.split(run.batch)[: run.steps]):
+    batch = run.ranks * BATCH
+    order = torch.cat([torch.randperm(len(run.dataset)) for _ in range(run.steps * batch // len(run.dataset) + 1)])
+    for step, indices in enumerate(order.split(batch)[: run.steps]):
         run.step(model, optimizer, run.dataset[indices], step / run.steps)
     return run.loss(model)
 
@@ -118,7 +123,7 @@ def tuned(run: Run) -> Run:
 def take_part(run: Run, peers: int, rank: int, folder: str, messages: Any) -> None:
     node = {"dir": f"{folder}/{rank}", "listen": f"{become_host(folder, rank, 0.025)}:0", **HOME}
     model, optimizer = run.start()
-    size = {"dataset_size": len(run.dataset), "batch_size": run.batch, "stop_at": peers * run.steps * run.batch}
+    size = {"dataset_size": len(run.dataset), "batch_size": BATCH, "stop_at": peers * run.steps * BATCH}
     if rank == 0:
         peer = driftless.create("run", model, optimizer, **size, start_with=peers, **node)
         Path(folder, "invitation").write_text(peer.invitation)
@@ -164,10 +169,7 @@ def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
     runs = [replace(longest, steps=run.steps, seed=seed) for seed in range(seeds)]
     with ThreadPoolExecutor(jobs) as pool:
         losses, steps = zip(*pool.map(together, runs, [PEERS] * seeds), strict=True)
-    ddp, peers = (
-        mean_alone(tuned(replace(longest, steps=run.steps, batch=PEERS * BATCH)), seeds),
-        statistics.mean(losses),
-    )
+    ddp, peers = mean_alone(tuned(replace(longest, steps=run.steps, ranks=PEERS)), seeds), statistics.mean(losses)
     curve = [mean_alone(longest, seeds)]
     while curve[-1] < max(ddp, peers):
         curve.append(mean_alone(tuned(replace(longest, steps=longest.steps >> len(curve))), seeds))
