@@ -3,7 +3,7 @@
 use super::engine::{Engine, EngineFailure, read, write};
 use super::lending::Lender;
 use super::self_check::SelfCheck;
-use super::sender::{Feedback, Sender};
+use super::sender::{Correction, Feedback, Sender};
 use super::{FAST_SLOT, Remainder, WorkDone, Worker};
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
@@ -96,9 +96,9 @@ impl<E: Engine> Worker<E> {
         self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer.to_vec()));
         let buffers = sender.buffers.clone();
         match sender.counted(outer, alpha, lookahead) {
-            Some((mut correction, mut complete)) => {
-                self.engine.add_pages(ranges, &mut correction, &mut complete)?;
-                buffers.give_back(correction);
+            Some(Correction { mut values, mut complete }) => {
+                self.engine.add_pages(ranges, &mut values, &mut complete)?;
+                buffers.give_back(values);
             }
             None if alpha == 0.0 => write(&mut self.engine, ranges, &outer.to_vec())?,
             None => self.engine.merge(ranges, &outer.to_vec(), alpha)?,

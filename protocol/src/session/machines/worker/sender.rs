@@ -47,6 +47,12 @@ struct InFlight {
     codec: Codec,
 }
 
+/// What a merge adds to theta, once `complete` has had each page of the `values` with its index.
+pub(super) struct Correction<F> {
+    pub values: Vec<f32>,
+    pub complete: F,
+}
+
 fn pages(array: &Array) -> impl Iterator<Item = &[f32]> {
     array.pages().iter().map(|page| page.values())
 }
@@ -140,17 +146,16 @@ impl Sender {
         self.check.as_mut().map_or(Ok(()), |check| check.check(codec, update, outer, steps))
     }
 
-    /// The last contribution was counted, and gave these outer parameters. If the merge keeps the steps since then, returns an array
-    /// and the function that turns each of its pages into what has to be added to theta. Theta also gets `lookahead` times the outer
-    /// step, which the next contribution leaves out again.
+    /// The last contribution was counted, and gave these outer parameters. Returns what has to be added to theta, if the merge keeps
+    /// the steps since then. Theta also gets `lookahead` times the outer step, which the next contribution leaves out again.
     pub(super) fn counted(
         &mut self,
         outer: &Array,
         alpha: f32,
         lookahead: f32,
-    ) -> Option<(Vec<f32>, impl FnMut(usize, &mut [f32]))> {
+    ) -> Option<Correction<impl FnMut(usize, &mut [f32])>> {
         self.feedback.iter_mut().for_each(|feedback| feedback.residual.counted());
-        let (correction, before) = match self.sent.take()? {
+        let (sent, before) = match self.sent.take()? {
             Sent::Theta(theta) => (theta, None),
             Sent::TernLoCo(InFlight { anchor, outer, .. }) => (anchor, Some(outer)),
         };
@@ -171,7 +176,7 @@ impl Sender {
                 }
             }
         };
-        Some((correction, complete))
+        Some(Correction { values: sent, complete })
     }
 
     /// The last contribution will not be counted, so its work goes into the next one.
