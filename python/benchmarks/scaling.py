@@ -12,7 +12,7 @@ import multiprocessing
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -33,6 +33,8 @@ PEERS, CONTEXT, WIDTH, BATCH, STEP_SECONDS = 4, 16, 32, 4, 0.1
 HOME = {"up": "20Mbit", "down": "100Mbit", "no_upnp": True}
 # The share of DDP's worth that the peers must reach.
 GOAL = 0.8
+# A run in which DDP is worth less than this is too short to show what peers lose.
+MIN_DDP_WORTH = 3
 
 
 class Transformer(nn.Module):
@@ -69,6 +71,9 @@ class Run:
     ranks: int = 1
     seed: int = 0
 
+    def with_seeds(self, count: int) -> list["Run"]:
+        return [replace(self, seed=seed) for seed in range(count)]
+
     def start(self) -> tuple[nn.Module, torch.optim.Optimizer]:
         torch.manual_seed(self.seed)
         model = self.model()
@@ -99,7 +104,7 @@ def tasks() -> dict[str, Run]:
     text = text[torch.randperm(len(text), generator=torch.Generator().manual_seed(0))]
     parts = [TensorDataset(part[:, :-1], part[:, 1:]) for part in (text[4000:], text[:4000])]
     images = read_mnist(*(ROOT / f"python/tests/data/t10k-{name}-ubyte.gz" for name in ("images-idx3", "labels-idx1")))
-    return {"transformer": Run(Transformer, *parts, 2000), "cnn": Run(cnn, *images, 500)}
+    return {"transformer": Run(Transformer, *parts, 3000), "cnn": Run(cnn, *images, 500)}
 
 
 @functools.cache
@@ -159,16 +164,25 @@ def together(run: Run, peers: int) -> tuple[float, float]:
     return result
 
 
+def sessions(run: Run, peers: int, jobs: int, seeds: int) -> tuple[Sequence[float], Sequence[float]]:
+    """The losses and the times of `together`, for each seed."""
+    with ThreadPoolExecutor(jobs) as pool:
+        losses, steps = zip(*pool.map(together, run.with_seeds(seeds), [peers] * seeds), strict=True)
+    return losses, steps
+
+
 def mean_alone(run: Run, seeds: int) -> float:
-    return statistics.mean(alone(replace(run, seed=seed)) for seed in range(seeds))
+    return statistics.mean(map(alone, run.with_seeds(seeds)))
+
+
+def summary(losses: Sequence[float]) -> str:
+    return f"{statistics.mean(losses):.4f} ({', '.join(f'{loss:.4f}' for loss in losses)})"
 
 
 def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
     """The peers run the script that is best for one process with all their samples."""
     longest = tuned(replace(run, steps=PEERS * run.steps))
-    runs = [replace(longest, steps=run.steps, seed=seed) for seed in range(seeds)]
-    with ThreadPoolExecutor(jobs) as pool:
-        losses, steps = zip(*pool.map(together, runs, [PEERS] * seeds), strict=True)
+    losses, steps = sessions(replace(longest, steps=run.steps), PEERS, jobs, seeds)
     ddp, peers = mean_alone(tuned(replace(longest, steps=run.steps, ranks=PEERS)), seeds), statistics.mean(losses)
     curve = [mean_alone(longest, seeds)]
     while curve[-1] < max(ddp, peers):
@@ -179,23 +193,29 @@ def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
     print(f"{name}: one process reaches {', '.join(f'{loss:.4f}' for loss in curve)} with 4, 2, ... times the steps")
     print(f"{name}: its best learning rate for the longest run is {longest.rate}, which the peers use")
     print(f"{name}: DDP reaches {ddp:.4f}, and is worth {of_ddp:.2f}")
-    print(f"{name}: {PEERS} peers reach {peers:.4f} in the time of {statistics.mean(steps):.0f} steps", end="")
+    print(f"{name}: {PEERS} peers reach {summary(losses)} in the time of {statistics.mean(steps):.0f} steps", end="")
     print(f", and are worth {of_peers:.2f}, which is {of_peers / of_ddp:.0%}", flush=True)
-    return of_peers >= GOAL * of_ddp
+    if of_ddp < MIN_DDP_WORTH:
+        print(f"{name}: DDP must be worth {MIN_DDP_WORTH}; give this task more steps")
+    return of_ddp >= MIN_DDP_WORTH and of_peers >= GOAL * of_ddp
 
 
-def stability(name: str, run: Run, jobs: int) -> bool:
-    """Two peers against one process, with equal steps each. A rate is stable if half of it is not far better."""
+def stability(name: str, run: Run, jobs: int, seeds: int) -> bool:
+    """Two peers against one process, with equal steps each. A rate is stable if half of it is not far better.
+
+    It compares means, and prints each seed. The Transformer leaves its first plateau at a random step, so the seeds of
+    one process differ by as much as DDP gains from a second rank.
+    """
     grid = [replace(run, steps=500, rate=rate, warmup=warmup) for rate in (1e-3, 4e-3, 16e-3) for warmup in (0.01, 0.1)]
     stable = [one for one in grid if alone(one) < 1.05 * alone(replace(one, rate=one.rate / 2))]
-    with ThreadPoolExecutor(jobs) as pool:
-        losses = [loss for loss, _ in pool.map(together, stable, [2] * len(stable))]
-    for one, loss in zip(stable, losses, strict=True):
-        print(
-            f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}: two peers {loss:.4f}, one process {alone(one):.4f}",
-            flush=True,
-        )
-    return all(loss < alone(one) for one, loss in zip(stable, losses, strict=True))
+    is_ahead = bool(stable)
+    for one in stable:
+        peers, _ = sessions(one, 2, jobs, seeds)
+        single = [alone(seeded) for seeded in one.with_seeds(seeds)]
+        setting = f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}"
+        print(f"{setting}: two peers {summary(peers)}, one process {summary(single)}", flush=True)
+        is_ahead &= statistics.mean(peers) < statistics.mean(single)
+    return is_ahead
 
 
 def main() -> None:
@@ -206,11 +226,10 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=1, help="sessions at a time; each needs up to a core")
     args = parser.parse_args()
     torch.set_num_threads(1)
-    check = functools.partial(worth, seeds=args.seeds) if args.check == "worth" else stability
-    if behind := [
-        name for name, run in tasks().items() if args.task in (None, name) and not check(name, run, args.jobs)
-    ]:
-        raise SystemExit(f"the peers are behind with {' and '.join(behind)}")
+    check = worth if args.check == "worth" else stability
+    chosen = {name: run for name, run in tasks().items() if args.task in (None, name)}
+    if failed := [name for name, run in chosen.items() if not check(name, run, args.jobs, args.seeds)]:
+        raise SystemExit(f"the check fails with {' and '.join(failed)}")
 
 
 if __name__ == "__main__":
