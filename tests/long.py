@@ -198,6 +198,11 @@ PARTS = {
         "Of 64 failing peers, 80% of the compute is counted, and 20 billion tokens take at least 250 rounds.",
         lambda: checks.billion(64, 25, 0.8, 250, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
     ),
+    "billion-64-fast": Part(
+        "64 peers with four fast links carry four times the update bytes of e85b8a00, and 90% of their compute is "
+        "counted.",
+        checks.billion_with_fast_links,
+    ),
     "billion-256": Part(
         "Of 256 peers, 93.5% of the compute is counted, and 20 billion tokens take at least 190 rounds.",
         lambda: checks.billion(256, 7, 0.935, 190),

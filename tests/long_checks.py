@@ -130,17 +130,36 @@ def worth_of_llama() -> Failures:
         yield from run(f"driftless-sim table worth --check --data=text.txt --results=runs.jsonl {llama} {options}")
 
 
+def settled_rounds(name: str, peers: int, minutes: int, skipped: int, *values: str) -> tuple[float, float, float]:
+    """After the `skipped` first rounds: the counted share, the rounds in 20 billion tokens, and the bytes of each."""
+    sweep(f"scenarios/{name}.toml", "seed=1", f"duration={minutes}min", *values)
+    with open("sweep/0000/heights.csv") as file:
+        blocks = [[float(row[key]) for key in ("seconds", "tokens", "bytes_sent")] for row in csv.DictReader(file)]
+    # Tokens are counted once in a round. A step has 8 of them, and takes 2 s.
+    ends = [next(same) for tokens, same in itertools.groupby(blocks, lambda block: block[1]) if tokens]
+    seconds, tokens, sent = ((ends[-1][at] - ends[skipped - 1][at]) / (len(ends) - skipped) for at in range(3))
+    return tokens / (4 * peers * seconds), 19_531_250 / tokens, sent
+
+
 def billion(peers: int, minutes: int, least_share: float, least_rounds: int, *values: str) -> Failures:
     """Leaves out the first two rounds, during which the contributors join."""
-    sweep(f"scenarios/billion-{peers}.toml", "seed=1", f"duration={minutes}min", *values)
-    with open("sweep/0000/heights.csv") as file:
-        blocks = [(float(row["seconds"]), int(row["tokens"])) for row in csv.DictReader(file)]
-    # Tokens are counted once in a round. A step has 8 of them, and takes 2 s.
-    rounds = [next(same) for tokens, same in itertools.groupby(blocks, lambda block: block[1]) if tokens][1:]
-    seconds, tokens = rounds[-1][0] - rounds[0][0], rounds[-1][1] - rounds[0][1]
-    yield from within("counted share", tokens / (4 * peers * seconds), least_share, 1.02)
-    in_budget = 19_531_250 / tokens * (len(rounds) - 1)
-    yield from within("rounds in 20 billion tokens", in_budget, least_rounds, math.inf)
+    share, rounds, _ = settled_rounds(f"billion-{peers}", peers, minutes, 2, *values)
+    yield from within("counted share", share, least_share, 1.02)
+    yield from within("rounds in 20 billion tokens", rounds, least_rounds, math.inf)
+
+
+def billion_with_fast_links() -> Failures:
+    """Leaves out the first seven rounds, during which the fast peers are elected."""
+    share, rounds, sent = settled_rounds("billion-64-fast", 64, 30, 7)
+    yield from within("counted share", share, 0.9, 1.02)
+    settings = json.loads(Path("sweep/0000/settings.json").read_text())
+    codecs = (settings[f"effective.extensions.fast_rounds.value.{part}"] for part in ("update", "result"))
+    update, result = (int(codec.removeprefix("ternary-")) for codec in codecs)
+    # Each of the four voters receives 63 updates, and each other peer one result. A codec's bytes are for 4,096 values.
+    expected = (4 * 63 * update + 60 * result) * 1e9 / 4096
+    yield from within("traffic, relative to that of the fast voters' codecs", sent / expected, 0.95, 1.1)
+    # At e85b8a00, `billion-64` had 437 rounds of ternary-48.
+    yield from within("update bytes, relative to e85b8a00", rounds * update / (437 * 48), 4, math.inf)
 
 
 def time_to_loss() -> Failures:
