@@ -65,8 +65,9 @@ def blocking() -> Failures:
 def script_peers() -> Failures:
     install()
     os.environ["PYTHONPATH"] = os.pathsep.join(str(ROOT / folder) for folder in ("python", "python/examples"))
-    for check in ("worth", "stability"):
-        yield from run("python3", ROOT / "python/benchmarks/scaling.py", check)
+    # With three seeds, the CNN's share of DDP has a standard error of about ten points.
+    for check in ("worth --task=transformer", "worth --task=cnn --seeds=9", "stability --jobs=3"):
+        yield from run("python3", ROOT / "python/benchmarks/scaling.py", *check.split())
 
 
 def quantized_memory() -> Failures:

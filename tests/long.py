@@ -83,7 +83,7 @@ PARTS = {
         engine_checks.blocking,
     ),
     "script-peers": Part(
-        "As means of three seeds, four scripts are worth 80% of DDP, and two never end behind one process. It uses "
+        "As means over seeds, four scripts are worth 80% of DDP, and two never end behind one process. It uses "
         "/dev/net/tun.",
         engine_checks.script_peers,
         "root ip",
