@@ -203,8 +203,8 @@ def worth(name: str, run: Run, jobs: int, seeds: int) -> bool:
 def stability(name: str, run: Run, jobs: int, seeds: int) -> bool:
     """Two peers against one process, with equal steps each. A rate is stable if half of it is not far better.
 
-    It compares means, and prints each seed. The Transformer leaves its first plateau at a random step, so the seeds of
-    one process differ by as much as DDP gains from a second rank.
+    The peers must be ahead with the first seed, and in the mean of all. The Transformer leaves its first plateau at a
+    random step, so the seeds of one process differ by as much as DDP gains from a second rank.
     """
     grid = [replace(run, steps=500, rate=rate, warmup=warmup) for rate in (1e-3, 4e-3, 16e-3) for warmup in (0.01, 0.1)]
     stable = [one for one in grid if alone(one) < 1.05 * alone(replace(one, rate=one.rate / 2))]
@@ -214,7 +214,7 @@ def stability(name: str, run: Run, jobs: int, seeds: int) -> bool:
         single = [alone(seeded) for seeded in one.with_seeds(seeds)]
         setting = f"{name}, rate {one.rate}, warm-up {one.warmup:.0%}"
         print(f"{setting}: two peers {summary(peers)}, one process {summary(single)}", flush=True)
-        is_ahead &= statistics.mean(peers) < statistics.mean(single)
+        is_ahead &= peers[0] < single[0] and statistics.mean(peers) < statistics.mean(single)
     return is_ahead
 
 
