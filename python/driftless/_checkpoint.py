@@ -33,19 +33,23 @@ class Checkpoint:
         self._parameters, self._model = parameters, parameters.model
         self.others: list[Stateful] = []
         self._writing: threading.Thread | None = None
+        self._is_copied = True
 
     def save(self) -> None:
-        """Copies the state, and writes it while training goes on."""
+        """Copies the state, and writes it while training goes on. Training waits if some of it cannot be copied."""
         self.wait()
+        self._is_copied = True
         state = {
             "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
             "buffers": {name: self._copy(buffer) for name, buffer in persistent_buffers(self._model).items()},
             "frozen": {name: self._copy(one) for name, one in self._parameters.changed_frozen().items()},
-            "others": copy.deepcopy([other.state_dict() for other in self.others]),
+            "others": self._copy([other.state_dict() for other in self.others]),
         }
         if self._group.rank == 0:
             self._writing = threading.Thread(target=self._write, args=[state], name="checkpoint")
             self._writing.start()
+        if not self._is_copied:
+            self.wait()
 
     def wait(self) -> None:
         """Waits until the latest checkpoint is on disk."""
@@ -53,13 +57,18 @@ class Checkpoint:
             self._writing.join()
 
     def _copy(self, value: Any) -> Any:
-        if not isinstance(value, torch.Tensor):
-            return copy.deepcopy(value)
-        tensor = gathered(value)
+        value = gathered(value) if isinstance(value, torch.Tensor) else value
         if self._group.rank != 0:
             return None
-        # A subclass, such as a quantized moment, may not copy itself in `to`.
-        return tensor.clone() if tensor.is_cpu else tensor.cpu()
+        try:
+            if not isinstance(value, torch.Tensor):
+                return copy.deepcopy(value)
+            # A subclass, such as a quantized moment, may not copy itself in `to`.
+            return value.clone() if value.is_cpu else value.cpu()
+        except Exception:
+            # torch.save accepts more than deepcopy does, such as a loss that is still part of its graph.
+            self._is_copied = False
+            return value
 
     def _write(self, state: dict[str, Any]) -> None:
         temporary = self._path.with_suffix(".tmp")
@@ -111,7 +120,8 @@ class Checkpoint:
     def _whole_state(self, optimizer: torch.optim.Optimizer) -> dict[str, Any]:
         saved = optimizer.state_dict()
         state = {index: {key: self._copy(value) for key, value in one.items()} for index, one in saved["state"].items()}
-        return {**copy.deepcopy({**saved, "state": None}), "state": state, "type": type(optimizer).__name__}
+        settings = {key: self._copy(value) for key, value in saved.items() if key != "state"}
+        return {**settings, "state": state, "type": type(optimizer).__name__}
 
 
 def _is_scheduler(other: Stateful) -> bool:

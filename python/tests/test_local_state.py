@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -11,6 +12,8 @@ from torch import nn
 
 import driftless
 from driftless import _parameters
+from driftless._checkpoint import Checkpoint
+from driftless._group import Group
 
 
 @pytest.mark.parametrize("is_large", [False, True])
@@ -35,6 +38,39 @@ def test_a_moving_average_survives_an_interruption_and_a_run_after_the_end(folde
     assert average == 10 + steps and run(None) == (0, average)
     command(folders[0], "export", "--out", tmp_path / "out")
     assert load_file(tmp_path / "out/model.safetensors")["average"].tolist() == [average] * 3
+
+
+def checkpoint_of(folder):
+    """A checkpoint without a node, and the dictionaries in which a script can put something into it."""
+    (model, optimizer), state = linear(), {}
+    checkpoint = Checkpoint(folder, Group(), _parameters.Parameters.of(model, [optimizer], ()), [optimizer])
+    checkpoint.others.append(SimpleNamespace(state_dict=lambda: state, load_state_dict=state.update))
+    model(WEIGHTS).backward()
+    optimizer.step()
+    return checkpoint, lambda: {
+        "registered": state,
+        "state": optimizer.state[model.bias],
+        "group": optimizer.param_groups[0],
+    }
+
+
+@pytest.mark.parametrize("place", ["registered", "state", "group"])
+def test_a_checkpoint_keeps_a_loss_that_is_part_of_its_graph(tmp_path, place):
+    checkpoint, places = checkpoint_of(tmp_path)
+    places()[place]["losses"] = losses = [torch.tensor(3.0, requires_grad=True) * 2]
+    checkpoint.save()
+    losses.clear()
+    checkpoint.wait()
+    checkpoint, places = checkpoint_of(tmp_path)
+    assert checkpoint.load() and places()[place]["losses"] == [6]
+
+
+def test_state_that_cannot_be_saved_does_not_stop_training(tmp_path, caplog):
+    checkpoint, places = checkpoint_of(tmp_path)
+    places()["registered"]["function"] = lambda: None
+    checkpoint.save()
+    checkpoint.wait()
+    assert "cannot save" in caplog.text
 
 
 def test_a_resumed_script_uses_its_new_settings(folders):
