@@ -13,6 +13,7 @@ from torch import nn
 
 from driftless import _peer
 from driftless._errors import DriftlessError
+from driftless._group import Group
 from driftless._loader import sampler_of
 from driftless._optimizers import Optimizers
 from driftless._validation import Report
@@ -33,6 +34,8 @@ class Run:
     batch: int
     # The samples of its whole run, if that has a limit.
     samples: int | None
+    # The batches of one epoch, if the framework limits them.
+    batches: int | None = None
 
     @property
     def rows(self) -> int | None:
@@ -99,7 +102,8 @@ class Callback:
                     "all peers would train on the same batches; shuffle the data, as with shuffle=True"
                 )
             peer._warn("the data is not shuffled, so sites with the same data, and a restart, repeat the same batches")
-        self._steps = peer._paced(run.rows or peer._member.description.get("stop_at") or run.samples or 1, 0)
+        rows = peer._count_rows(run.loader, run.batches, run.samples) if peer._is_site else run.rows or 1
+        self._steps = peer._paced(rows, 0)
         return peer
 
     def _wait(self) -> bool:
@@ -123,7 +127,8 @@ class Callback:
         self._report = None
         self._validation.close()
 
-    def _report_metrics(self, metrics: Mapping[str, Any], dataset: object) -> None:
+    def _report_metrics(self, metrics: Mapping[str, Any], dataset: object, count_rows: Callable[[Group], int]) -> None:
+        """A site's metrics are about the rows that `count_rows` finds, and other peers' about the whole `dataset`."""
         if self.peer is None or self._report is None:
             return
 
@@ -135,8 +140,11 @@ class Callback:
         if loss is None:
             self.peer._warn("no metric has a name such as val_loss or eval_loss, so the session gets none")
             return
-        # Without a length, a site cannot show that its metrics are about enough records to leave it.
-        samples = max(1, len(dataset)) if isinstance(dataset, Sized) else 1
+        if self.peer._is_site:
+            # Metrics about an unknown number of rows count as those of one, and so stay at the site.
+            samples = max(1, count_rows(self.peer._member.group))
+        else:
+            samples = max(1, len(dataset)) if isinstance(dataset, Sized) else 1
         self._report(loss, samples=samples, accuracy=accuracy if accuracy is not None and 0 <= accuracy <= 1 else None)
 
 

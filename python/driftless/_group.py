@@ -43,6 +43,13 @@ class Group:
         if self.size > 1:
             dist.broadcast(values, src=0, group=self._gloo)
 
+    def gather(self, value: T) -> list[T]:
+        """The values of all ranks."""
+        values = [value] * self.size
+        if self.size > 1:
+            dist.all_gather_object(values, value, group=self._gloo)
+        return values
+
     def mean(self, values: list[float]) -> list[float]:
         if self.size == 1:
             return values

@@ -1,5 +1,6 @@
 """A DataLoader for batches whose indices are only known for certain just before they are needed."""
 
+import random
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
@@ -45,6 +46,21 @@ class Epochs:
 
     def __iter__(self) -> Iterator[Any]:
         return self._one_pass()
+
+
+class Shuffle:
+    """Chooses the samples of a site's dataset that repeats rows. The node knows only how many distinct ones it has."""
+
+    def __init__(self, length: int) -> None:
+        self._length = length
+        self._next: deque[int] = deque()
+
+    def replace(self, indices: list[int], upcoming: list[int]) -> tuple[list[int], list[int]]:
+        """As many samples as the node has chosen. Those seed each pass, so all ranks agree."""
+        generator = random.Random(hash(tuple(indices)))
+        while len(self._next) < len(indices) + len(upcoming):
+            self._next.extend(generator.sample(range(self._length), self._length))
+        return [self._next.popleft() for _ in indices], list(islice(self._next, len(upcoming)))
 
 
 class _Sampler:

@@ -18,7 +18,7 @@ from driftless._connection import REVISION, Connection
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._node import Node
-from driftless._opening import Opened
+from driftless._opening import Opened, has_taken_part
 from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
 from driftless._staging import Staging
@@ -54,7 +54,7 @@ class Member:
         self._parameters, self._staging, self._fresh = parameters, Staging(parameters), optimizers
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
-            parameters.arrange(self.description)
+            parameters.arrange(self.description, self.group.lead(lambda: has_taken_part(self.node)))
 
     def keep_rest(self) -> None:
         """Stores the tensors that `driftless export` cannot get from the session."""

@@ -155,7 +155,7 @@ class Parameters:
         tensors = {name: tensor.to("cpu", torch.float32).contiguous() for name, tensor in whole if keep}
         return lambda path: save_file(tensors, path, metadata=metadata)
 
-    def arrange(self, description: Mapping[str, Any]) -> None:
+    def arrange(self, description: Mapping[str, Any], has_taken_part: bool) -> None:
         """Checks that this is the session's model, and adopts its order of tensors."""
         shapes = {tensor["name"]: tensor["shape"] for tensor in description["tensors"]}
         self.check(shapes, {name: one for name, one in description["frozen"].items() if _is_used(name)})
@@ -166,7 +166,9 @@ class Parameters:
             if name not in buffers or list(buffers[name].shape) != shapes[name]:
                 raise DriftlessError(f"this model is not the session's, which has a buffer {name!r} of {shapes[name]}")
         if description.get("samples") is None and description.get("language") is None:
-            self._check_shared([tensor["name"] for tensor in description.get("statistics", [])], buffers)
+            self._check_shared(
+                [tensor["name"] for tensor in description.get("statistics", [])], buffers, has_taken_part
+            )
         for name, theirs in description.get("constants", {}).items():
             if name not in buffers or fingerprint(buffers[name]) != theirs:
                 logger.warning(
@@ -177,12 +179,19 @@ class Parameters:
         self._names = list(shapes)
         self._ends = list(itertools.accumulate(math.prod(shape) for shape in shapes.values()))
 
-    def _check_shared(self, averaged: list[str], buffers: Iterable[str]) -> None:
+    def _check_shared(self, averaged: list[str], buffers: Iterable[str], has_taken_part: bool) -> None:
         """A site decides for itself which buffers leave it, whatever the creator has chosen."""
-        if refused := [name for name in averaged if name not in self._shared]:
+        unlisted = [name for name in averaged if name not in self._shared]
+        if unlisted and not has_taken_part:
             raise DriftlessError(
                 f"this session would send buffers of this site to the others, and replace them by their mean. If they "
-                f"hold nothing private, pass shared_buffers={refused}"
+                f"hold nothing private, pass shared_buffers={unlisted}"
+            )
+        if unlisted:
+            logger.warning(
+                "this site already shares buffers in this session, and continues to send them. If they hold nothing "
+                "private, pass shared_buffers=%s; otherwise stop, and create a new session",
+                unlisted,
             )
         if averaged:
             logger.info("these buffers are averaged between the sites: %s", _some(averaged))

@@ -18,12 +18,13 @@ from driftless import _opening
 from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
-from driftless._loader import Epochs, Indices, Loader, options_of
+from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of
 from driftless._member import Member
 from driftless._optimizers import Optimizers, rates_of, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
+from driftless._rows import dataset_rows, stated_rows, training_rows
 from driftless._validation import Report
 
 
@@ -105,6 +106,7 @@ class Peer:
         self._parameters, self._optimizers = parameters, optimizers
         self._steps: deque[tuple[float, Indices]] = deque()
         self._upcoming: list[Indices] = []
+        self._shuffle: Shuffle | None = None
         self._losses: list[torch.Tensor] = []
         self._schedules: list[Schedule] = []
         self._warned: set[str] = set()
@@ -275,7 +277,8 @@ class Peer:
         rows, loader = self._length(dataset), Loader(dataset, loader_options)
         if self._is_closed and self._member.has_ended:
             self._warn("the first loop over `batches` has run through all epochs; `loader` gives one epoch at a time")
-        return (loader.load(wanted, self._following()) for wanted in self._paced(rows, loader.lookahead))
+        paced = self._paced(rows, loader.lookahead, distinct=dataset_rows(dataset) if self._is_site else None)
+        return (loader.load(wanted, self._following()) for wanted in paced)
 
     def loader(self, loader: DataLoader[Any]) -> Epochs:
         """Replaces a DataLoader, for a script that loops over epochs. Call `step` after each batch."""
@@ -283,9 +286,10 @@ class Peer:
         if self._member.description and loader.batch_size not in (None, self.batch_size):
             raise DriftlessError(f"the loader's batch size is {loader.batch_size}, the session's {self.batch_size}")
         own = Loader(loader.dataset, options_of(loader))
+        distinct = dataset_rows(loader.dataset) if self._is_site else None
 
         def one_pass() -> Iterator[Any]:
-            for wanted in self._paced(rows, own.lookahead, is_one_epoch=True):
+            for wanted in self._paced(rows, own.lookahead, is_one_epoch=True, distinct=distinct):
                 batch = own.load(wanted, self._following())
                 if (device := getattr(loader, "device", None)) is not None:
                     from accelerate.utils import send_to_device
@@ -314,8 +318,44 @@ class Peer:
             )
         return len(dataset)
 
-    def steps(self, dataset_size: int) -> Iterator[None]:
-        """Like `batches`, for a site that loads its own: yields once for each step that it should take."""
+    @property
+    def _is_site(self) -> bool:
+        """Whether this peer trains on data of its own."""
+        return not self._member.has_ended and self._member.description.get("samples") is None
+
+    def _count_rows(self, loader: Any, batches: int | None = None, samples: int | None = None) -> int:
+        """The distinct rows that a site's loader draws. `samples` stands in for the end of a session without one."""
+        group, end = self._member.group, self._member.description.get("stop_at")
+        # A session runs for a whole period even if its end is nearer, so an early end alone is no reason to refuse.
+        end = end and max(end, 2 * self._required_rows)
+        if hasattr(loader, "dataset"):
+            if rows := training_rows(loader, batches, end, group.gather):
+                return rows
+            end = stated_rows(loader, batches, group.size) or end
+        rows = group.lead(lambda: int(end or samples or 1))
+        self._warn(
+            f"cannot count the distinct rows that this loader draws, so this site's weight and its privacy rules "
+            f"assume {rows}. If it has fewer, give its sampler or stream a __len__ that says so"
+        )
+        return rows
+
+    @cached_property
+    def _required_rows(self) -> int:
+        return self._member.group.lead(lambda: _opening.required_rows(self._member.node))
+
+    def _check_rows(self, rows: int) -> None:
+        """The node has these rules too, but it would leave the script waiting, and learns only of its first dataset."""
+        if rows < (required := self._required_rows):
+            raise DriftlessError(
+                f"this site trains on {rows} distinct rows, but the ten-record rule or its require_rows allows no "
+                f"update from fewer than {required}; check its dataset, its sampler and any limit on its batches"
+            )
+
+    def steps(self, dataset_size: int | DataLoader[Any]) -> Iterator[None]:
+        """Like `batches`, for a site that loads its own: yields once for each step that it should take.
+
+        Pass the number of distinct rows that the loop trains on, or its DataLoader to have them counted.
+        """
         if self._member.description.get("samples") is not None:
             raise DriftlessError("in a session with a shared dataset, use `batches`, or create it with private=True")
         # PyTorch's own seeds are longer than those that people choose.
@@ -323,6 +363,8 @@ class Peer:
             self._warn(
                 "peers with the same seed and data draw the same batches; if so, call torch.seed() before the loop"
             )
+        if isinstance(dataset_size, DataLoader):
+            dataset_size = self._count_rows(dataset_size) if self._is_site else 1
         return (None for _ in self._paced(dataset_size, 0))
 
     def step(self, loss: torch.Tensor | float) -> None:
@@ -380,7 +422,10 @@ class Peer:
         if self._give_back is not None:
             raise DriftlessError("inside `with peer.validate()`, a script cannot train or validate again")
 
-    def _paced(self, rows: int, lookahead: int, is_one_epoch: bool = False) -> Iterator[Indices]:
+    def _paced(
+        self, rows: int, lookahead: int, is_one_epoch: bool = False, distinct: int | None = None
+    ) -> Iterator[Indices]:
+        """Yields the indices of each step, out of `rows`, of which only some may be `distinct`."""
         if rows < 1:
             raise DriftlessError("the dataset is empty")
         if self._is_closed and not self._member.has_ended:
@@ -389,7 +434,12 @@ class Peer:
             self._warn("weights that are loaded after create or join are replaced by the session's; load them before")
         # A loop that was interrupted may be run again, and repeats its last batch.
         self._rows, self._is_in_step, epoch = rows, False, None
-        self._member.begin(rows, lookahead)
+        distinct = distinct or rows
+        if self._is_site:
+            self._check_rows(distinct)
+        if not self._member.has_begun:
+            self._shuffle = Shuffle(rows) if distinct < rows else None
+            self._member.begin(distinct, lookahead)
         while not self._is_closed:
             self._check_own_weights()
             if self._is_in_step:
@@ -415,6 +465,8 @@ class Peer:
             raise
         self._version = self._parameters.version()
         if order is not None:
+            if self._shuffle is not None:
+                order["indices"], order["upcoming"] = self._shuffle.replace(order["indices"], order["upcoming"])
             per_step = len(order["indices"]) // len(order["progress"])
             self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
             self._upcoming = self._shares(order["upcoming"], per_step)

@@ -6,6 +6,7 @@ from torch.optim.lr_scheduler import LambdaLR
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
 
 from driftless._framework import Callback, Run
+from driftless._rows import validation_rows
 
 # A Trainer with this many times the session's steps was only given them so that it does not stop.
 _ENDLESS = 100
@@ -21,6 +22,7 @@ class DriftlessCallback(Callback, TrainerCallback):
     """
 
     _loss = 0.0
+    _evaluated_batches = 0
 
     def on_train_begin(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         batch = args.per_device_train_batch_size * args.gradient_accumulation_steps
@@ -55,11 +57,19 @@ class DriftlessCallback(Callback, TrainerCallback):
 
     def _before_evaluation(self, control: TrainerControl) -> None:
         if control.should_evaluate:
+            self._evaluated_batches = 0
             self._begin_validation()
             control.should_training_stop |= not self._has_step
 
     def on_evaluate(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
-        self._report_metrics(kw["metrics"], getattr(kw.get("eval_dataloader"), "dataset", None))
+        loader, batches, self._evaluated_batches = kw.get("eval_dataloader"), self._evaluated_batches, 0
+        dataset = getattr(loader, "dataset", None)
+        self._report_metrics(kw["metrics"], dataset, lambda group: validation_rows(loader, batches, group.gather))
+
+    def on_prediction_step(
+        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any
+    ) -> None:
+        self._evaluated_batches += 1
 
     def on_step_begin(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         self._end_validation()

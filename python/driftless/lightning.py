@@ -1,17 +1,23 @@
 """A callback that makes a Lightning `Trainer` a peer."""
 
+from collections import Counter
 from typing import Any
 
 import lightning.pytorch as lightning
+from lightning.pytorch.utilities import CombinedLoader
 
 from driftless._errors import DriftlessError
 from driftless._framework import Callback, Run
+from driftless._rows import validation_rows
 
 
 class DriftlessCallback(Callback, lightning.Callback):
     """Exchanges updates between the Trainer's steps, and lets it run until the session's end. It loads the data."""
 
     _global_step = 0
+    _counted_loader: object = None
+    # How many batches of each loader the current validation has taken.
+    _validated_batches: Counter[int]
 
     def on_train_start(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
         loader: Any = trainer.train_dataloader
@@ -19,7 +25,8 @@ class DriftlessCallback(Callback, lightning.Callback):
             raise DriftlessError("this needs one DataLoader with a batch_size")
         batch, steps = loader.batch_size * trainer.accumulate_grad_batches, trainer.estimated_stepping_batches
         samples = int(steps) * batch * trainer.world_size if 0 < steps < float("inf") else None
-        peer = self._open(Run(pl_module, trainer.optimizers, loader, batch, samples))
+        peer = self._open(Run(pl_module, trainer.optimizers, loader, batch, samples, _limit(trainer)))
+        self._counted_loader = loader
         for config in trainer.lr_scheduler_configs if peer.total_steps else []:
             length = steps if config.interval == "step" else trainer.max_epochs or 0
             if not config.reduce_on_plateau and 0 < length < float("inf"):
@@ -31,6 +38,11 @@ class DriftlessCallback(Callback, lightning.Callback):
         self._global_step = trainer.global_step
         trainer.should_stop |= not self._wait()
 
+    def on_train_epoch_start(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
+        if self.peer is not None and self.peer._is_site and trainer.train_dataloader is not self._counted_loader:
+            self._counted_loader = loader = trainer.train_dataloader
+            self.peer._check_rows(self.peer._count_rows(loader, _limit(trainer), self.peer._rows))
+
     def on_train_batch_end(
         self, trainer: lightning.Trainer, pl_module: Any, outputs: Any, batch: Any, batch_idx: int
     ) -> None:
@@ -40,12 +52,29 @@ class DriftlessCallback(Callback, lightning.Callback):
             trainer.should_stop |= not self._step(loss)
 
     def on_validation_start(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
+        self._validated_batches = Counter()
         if self._has_step:
             self._begin_validation()
             trainer.should_stop |= not self._has_step
 
+    def on_validation_batch_end(
+        self,
+        trainer: lightning.Trainer,
+        pl_module: Any,
+        outputs: Any,
+        batch: Any,
+        batch_idx: int,
+        dataloader_idx: int = 0,
+    ) -> None:
+        self._validated_batches[dataloader_idx] += 1
+
     def on_validation_end(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
-        self._report_metrics(trainer.callback_metrics, getattr(trainer.val_dataloaders, "dataset", None))
+        def count_rows(_: object) -> int:
+            """A logged metric may be about any one of the loaders, and about this rank alone."""
+            loaders = CombinedLoader(trainer.val_dataloaders).flattened
+            return min(validation_rows(one, self._validated_batches[at]) for at, one in enumerate(loaders))
+
+        self._report_metrics(trainer.callback_metrics, getattr(trainer.val_dataloaders, "dataset", None), count_rows)
 
     def on_train_batch_start(self, trainer: lightning.Trainer, pl_module: Any, batch: Any, batch_idx: int) -> None:
         self._end_validation()
@@ -55,3 +84,8 @@ class DriftlessCallback(Callback, lightning.Callback):
 
     def on_exception(self, trainer: lightning.Trainer, pl_module: Any, exception: BaseException) -> None:
         self.__exit__(type(exception), exception, None)
+
+
+def _limit(trainer: lightning.Trainer) -> int | None:
+    """The batches of an epoch, after limit_train_batches, overfit_batches and fast_dev_run."""
+    return int(trainer.num_training_batches) if trainer.num_training_batches < float("inf") else None

@@ -47,10 +47,21 @@ def test_a_buffer_stays_at_its_site(folders, session, joiners):
 
 def test_a_creator_cannot_make_a_joiner_share_a_buffer(folders):
     with create(folders[0], *with_buffer(), private=True, shared_buffers=["running_mean"]) as creator:
-        with pytest.raises(DriftlessError, match=r"pass shared_buffers=\['running_mean'\]"):
-            driftless.join(creator.invitation, *with_buffer(), dir=folders[1])
+        # The first attempt leaves the session in the folder, which must not count as consent.
+        for _ in range(2):
+            with pytest.raises(DriftlessError, match=r"pass shared_buffers=\['running_mean'\]"):
+                driftless.join(creator.invitation, *with_buffer(), dir=folders[1])
         assert command(folders[0], "audit")[-1]["buffers"] == ["running_mean"]
     assert command(folders[1], "audit")[-1]["updates"] == 0
+
+
+def test_a_site_that_already_shares_a_buffer_resumes_with_a_warning(folders, caplog):
+    for listed in (["running_mean"], []):
+        assert "already shares" not in caplog.text
+        site = with_buffer()
+        with create(folders[0], *site, private=True, shared_buffers=listed) as peer:
+            take_step(peer, *site, *next(peer.batches(regression()))[:2])
+    assert "already shares" in caplog.text and "shared_buffers=['running_mean']" in caplog.text
 
 
 def test_a_smaller_site_that_pauses_is_in_every_round_and_has_the_sessions_epochs(folders):
