@@ -41,6 +41,9 @@ const OTHERS: [&str; 11] = [
     "kto_tag",
     "role",
 ];
+/// The values of a column `role` that make a record a message of a conversation.
+const ROLES: [&str; 10] =
+    ["user", "assistant", "system", "developer", "tool", "function", "human", "gpt", "model", "prompter"];
 const UNDESIRABLE: &str = "undesirable answers, which are left out";
 /// The most unused columns that are remembered.
 const MOST_UNUSED: usize = 32;
@@ -62,10 +65,11 @@ struct Record<'a> {
     used: Vec<&'a str>,
 }
 
-/// Passes the example of a record to `each`.
+/// Passes the example of a record to `each`. `ignores_case` is asked only if a known column is spelled in another case.
 pub(super) fn read(
     json: &Json,
     columns: &[String],
+    ignores_case: &dyn Fn() -> bool,
     contents: &mut Contents,
     each: &mut Each<'_>,
 ) -> Result<(), Rejection> {
@@ -76,7 +80,7 @@ pub(super) fn read(
     let known =
         [&CHATS[..], &TEXTS, &VARIABLES, &DECISIVE, &PROMPT_PARTS, &OTHERS].into_iter().flatten().copied();
     let renamed = json.with_names(columns.iter().map(String::as_str).chain(known));
-    let json = renamed.as_ref().unwrap_or(json);
+    let json = renamed.as_ref().filter(|_| ignores_case()).unwrap_or(json);
     let mut record = Record { json, used: Vec::new() };
     let (format, content) = record.content(columns).map_err(Rejection::Content)?;
     let is_wrapper = matches!(content, Content::Records(_));
@@ -97,7 +101,7 @@ pub(super) fn read(
         }
         Content::Undesirable => {}
         Content::Records(records) => records.iter().zip(1_u64..).try_for_each(|(record, number)| {
-            read(record, columns, contents, each).map_err(|rejection| match rejection {
+            read(record, columns, ignores_case, contents, each).map_err(|rejection| match rejection {
                 Rejection::Content(reason) => {
                     Rejection::Content(format!("item {number} of {format}: {reason}"))
                 }
@@ -170,7 +174,7 @@ impl<'a> Record<'a> {
         } else if let Some(answer) = answer.filter(|_| has(&"instruction")) {
             let format = if answer == "output" { "Alpaca" } else { "Dolly" };
             Ok((format.into(), self.instruction(answer)?))
-        } else if has(&"role") && (has(&"content") || has(&"text")) {
+        } else if json.get("role").is_some_and(is_role) && (has(&"content") || has(&"text")) {
             Err("this is a single message; put each conversation into {\"messages\": [...]}".into())
         } else if json
             .get("segments")
@@ -382,6 +386,10 @@ fn is_empty_answer(message: &Json) -> bool {
     let parts = ["content", "value", "tool_calls", "function_call"];
     matches!(role, Some(Json::Text(role)) if role == "assistant" || role == "gpt")
         && parts.iter().filter_map(|name| message.get(name)).all(Json::is_empty)
+}
+
+fn is_role(value: &Json) -> bool {
+    matches!(value, Json::Text(text) if ROLES.iter().any(|role| role.eq_ignore_ascii_case(text.trim())))
 }
 
 fn is_chat(items: &[Json]) -> bool {

@@ -13,6 +13,7 @@ mod hub_layout;
 mod json;
 mod objects;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read};
 use std::path::Path;
@@ -150,8 +151,32 @@ impl<'a> Source<'a> {
         contents: &mut Contents,
         each: &mut Each<'_>,
     ) -> Result<(), TableError> {
+        let ignores_case = LazyCell::new(|| self.ignores_case(columns));
+        self.read_as(columns, &|| *ignores_case, contents, each)
+    }
+
+    /// Whether a column such as `Weight` means `weight`. It does, unless the file is valid only with its names as they are spelled.
+    /// The whole file decides, so that all its records are read alike.
+    fn ignores_case(&self, columns: &[String]) -> bool {
+        let is_valid = |ignores_case: bool| {
+            let read = |source: Source<'_>| {
+                source.read_as(columns, &|| ignores_case, &mut Contents::default(), &mut |_| Ok(()))
+            };
+            // This source is in the middle of the file.
+            Source::open(self.path).and_then(read).is_ok()
+        };
+        !is_valid(false) || is_valid(true)
+    }
+
+    fn read_as(
+        &self,
+        columns: &[String],
+        ignores_case: &dyn Fn() -> bool,
+        contents: &mut Contents,
+        each: &mut Each<'_>,
+    ) -> Result<(), TableError> {
         let path = self.path;
-        let record = &mut |record: &Json| formats::read(record, columns, contents, each);
+        let record = &mut |record: &Json| formats::read(record, columns, ignores_case, contents, each);
         match &self.container {
             Container::Text(..) if !columns.is_empty() => {
                 Err(TableError::file(path, "this is plain text, which has no columns; omit --column"))

@@ -110,6 +110,28 @@ fn blank_rows_and_the_case_of_headers_change_nothing() {
 }
 
 #[test]
+fn a_column_that_only_resembles_a_known_one_is_not_read() {
+    let model = Model::chatml();
+    for (name, content, expected) in [
+        ("a.csv", "text,Role\nT,nurse\n", "[[T$]]"),
+        ("a.csv", "Text,role\nT,nurse\n", "[[T$]]"),
+        ("a.csv", "text,Role\nT,user\n", "[[T$]]"),
+        ("a.csv", "text,Chosen,Rejected\nT,yes,no\n", "[[T$]]"),
+        ("a.csv", "instruction,output,Weight\nQ,A,70\n", ANSWERED),
+        ("a.csv", "instruction,output,Tools\nQ,A,hammer\n", ANSWERED),
+        ("a.json", r#"{"data": [{"instruction": "Q", "output": "A", "Label": 0}]}"#, ANSWERED),
+    ] {
+        let (samples, notes) = model.learns(name, content);
+        assert!(samples == [expected] && notes.contains("not read"), "{content}: {samples:?} {notes}");
+    }
+    // Only the second row shows that these columns are not those of an instruction.
+    let late = "text,Instruction,Output,Image\nT,Q,A,\nU,Q,A,u.png\n";
+    assert_eq!(model.learns("a.csv", late).0, ["[[T$]]", "[[U$]]"]);
+    assert_eq!(model.learns("a.csv", "instruction,output,Label\nQ,A,true\nQ,BAD,false\n").0, [ANSWERED]);
+    assert!(model.refuses("a.csv", "Instruction,Output,Weight\nQ,A,0\n").contains("may change"));
+}
+
+#[test]
 fn columns_can_be_named() {
     let model = Model::chatml();
     let path = model.write("a.csv", "q;a;text\nQ;A;T\n");
