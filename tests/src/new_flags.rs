@@ -159,6 +159,7 @@ const SAMPLES: &[&str] = &[
     "--committee sole-voter",
     "--max-voters 5",
     "--rules 6",
+    "--no-recovery",
     "--manifest whole.toml",
     "--dataset-size 100000 --batch 4 | --tensors w.safetensors",
     "--dataset-size 77",
@@ -354,6 +355,23 @@ fn sessions_take_the_newest_rules_unless_older_ones_are_asked_for() {
 }
 
 #[test]
+fn an_older_manifest_gains_recovery_with_a_note_unless_it_declines() {
+    let inputs = Inputs::new();
+    let old = inputs.print(&format!("{TABLE} --no-recovery")).done();
+    for (entry, flag, expected) in [
+        ("", "", (true, true)),
+        ("", "--no-recovery", (false, false)),
+        ("[extensions.recovery]\nvalue = false", "", (false, false)),
+        ("[extensions.recovery]\nvalue = true", "", (true, false)),
+    ] {
+        inputs.write("old.toml", format!("{old}\n{entry}"));
+        let printed = inputs.print(&format!("--manifest old.toml --data a.csv {flag}"));
+        let has_note = printed.stderr.contains("0.3.0 or later");
+        assert_eq!((printed.done().contains("0.3.0"), has_note), expected, "{entry}{flag}");
+    }
+}
+
+#[test]
 fn a_successor_stays_closed_and_keeps_learning() {
     let inputs = Inputs::new();
     let successor =
@@ -403,7 +421,10 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
         let evaluated = inputs.run("D", "eval old --json").object();
         assert_eq!(evaluated["digest"], digest);
         assert!((evaluated["loss"].as_f64().unwrap() - loss).abs() < 1e-6, "{evaluated}");
-        inputs.run("D", &format!("new next --from old {end} {NODE}")).done();
+        let declined = inputs.print(&format!("--from old {end} --no-recovery")).done();
+        assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
+        let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
+        assert!(next.code == Some(0) && next.stderr.contains("0.3.0 or later"), "{next:?}");
         assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);
     }
 }

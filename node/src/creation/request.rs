@@ -36,6 +36,8 @@ pub(crate) struct Request {
     pub seed: Option<u64>,
     /// The version of the rules, unless it is the newest.
     pub rules: Option<u32>,
+    /// Whether the session goes without the extension `recovery`.
+    pub declines_recovery: bool,
     /// Who votes, if that was given.
     pub voters: Option<Voters>,
     /// The most voters that are elected, if that was given.
@@ -110,6 +112,7 @@ impl Request {
             hub_datasets: Vec::new(),
             seed: None,
             rules: None,
+            declines_recovery: false,
             voters: None,
             seats: None,
             is_open: false,
@@ -149,6 +152,7 @@ impl Request {
         if draft.manifest.features().extensions {
             draft.manifest.set_owner(Some(creator.signer.key()));
             let mut extensions = draft.manifest.extensions();
+            extensions.recovery = self.has_recovery();
             extensions.seats = self.seats.or(extensions.seats);
             if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
                 extensions.hub_datasets = Some(self.hub_datasets.clone());
@@ -178,6 +182,11 @@ impl Request {
     /// Whether the session may have the defaults that need extensions.
     pub(super) fn has_newest_rules(&self) -> bool {
         self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+    }
+
+    /// Whether a session with an owner gets the extension `recovery`.
+    pub(super) fn has_recovery(&self) -> bool {
+        !self.declines_recovery && !matches!(&self.source, Source::Manifest(file) if file.declines_recovery())
     }
 
     fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {

@@ -65,6 +65,23 @@ impl ManifestFile {
         self.fields.get("extensions").is_some_and(|extensions| extensions.get("class_shares").is_some())
     }
 
+    /// The extensions that the file lists.
+    pub(crate) fn extension_names(&self) -> Vec<String> {
+        self.fields
+            .get("extensions")
+            .and_then(Value::as_table)
+            .into_iter()
+            .flat_map(Table::keys)
+            .cloned()
+            .collect()
+    }
+
+    /// Whether the file sets the extension `recovery` to false. A file that does not mention it gets it.
+    pub(crate) fn declines_recovery(&self) -> bool {
+        self.fields.get("extensions").and_then(|all| all.get("recovery")?.get("value")?.as_bool())
+            == Some(false)
+    }
+
     /// The file's data section. An invalid field is reported when the manifest is parsed.
     pub(crate) fn data(&self) -> Option<Data> {
         self.fields.get("data")?.clone().try_into().ok()

@@ -121,7 +121,14 @@ impl Parent {
         if request.is_forever || (outlasts_schedule && *final_share == 0.0) {
             *final_share = final_share.max(LASTING_RATE);
         }
-        let session = successor::create_under(&parent, &inherited, &options, request.rules, signer)?;
+        let session = successor::create_under(
+            &parent,
+            &inherited,
+            &options,
+            request.rules,
+            request.has_recovery(),
+            signer,
+        )?;
         warn_of_budget(session.manifest.manifest(), output);
         Ok(Created { session, budget: request.privacy, has_default_end, around: None, dataset_memory: 0 })
     }

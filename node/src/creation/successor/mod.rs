@@ -151,7 +151,7 @@ pub fn create(
     options: &SuccessionOptions,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
-    create_under(parent, &as_changed(parent)?, options, None, creator)
+    create_under(parent, &as_changed(parent)?, options, None, true, creator)
 }
 
 /// The parent's manifest with its owner's changes, and without an owner.
@@ -194,6 +194,7 @@ pub(crate) fn create_under(
     inherited: &Manifest,
     options: &SuccessionOptions,
     rules: Option<u32>,
+    has_recovery: bool,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
     let session = parent.charter.session;
@@ -254,7 +255,9 @@ pub(crate) fn create_under(
     manifest.set_extensions(extensions);
     let mut manifest = manifest.with_rules(rules)?;
     let owner = manifest.features().extensions.then(|| creator.key());
-    manifest.set_owner(owner);
+    let mut extensions = manifest.extensions();
+    (extensions.owner, extensions.recovery) = (owner, has_recovery && owner.is_some());
+    manifest.set_extensions(extensions);
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(NewSession { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

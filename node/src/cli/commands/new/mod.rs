@@ -17,7 +17,7 @@ use crate::creation::hub::{Fetched, Files};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
-use crate::creation::{disclosure, forecast, successor};
+use crate::creation::{compatibility, disclosure, forecast, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
@@ -134,6 +134,9 @@ fn create(
     disclosure::check(request, manifest, output)?;
     forecast::report_share(manifest, &request.peers, created.around, output);
     check_stability(options, manifest, output)?;
+    if let Some(note) = compatibility::note(request, manifest) {
+        output.note(&note);
+    }
     Ok(created)
 }
 

@@ -192,6 +192,10 @@ pub(crate) struct Options {
     /// know [default: 7].
     #[arg(help_heading = "Manifest", long, value_name = "N")]
     pub rules: Option<u32>,
+    /// Create the session without rollbacks and the other means of recovery, which need Driftless 0.3.0. Members with 0.2.0 can then
+    /// join if --manifest or --from names a manifest or a session of that release.
+    #[arg(help_heading = "Manifest", long)]
+    pub no_recovery: bool,
     /// Read the whole configuration except the name from a TOML file, in the format of --print-manifest. The
     /// fields rules, seed, data, committee and admission are optional.
     #[arg(help_heading = "Manifest", long, value_name = "FILE")]

@@ -57,6 +57,7 @@ impl Options {
             hub_datasets: Vec::new(),
             seed: self.seed,
             rules: self.rules,
+            declines_recovery: self.no_recovery,
             voters: self.committee.as_deref().map(voters).transpose()?,
             seats: self.seats,
             is_open: self.open,
@@ -121,7 +122,7 @@ impl Options {
     #[rustfmt::skip]
     fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let Options {
-            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
+            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _, no_recovery: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
