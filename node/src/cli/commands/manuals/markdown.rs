@@ -1,7 +1,5 @@
 //! Renders the clap definitions as one Markdown page: the command reference, `docs/reference/commands.md`.
 
-use std::collections::BTreeMap;
-
 use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
@@ -11,9 +9,6 @@ This page is generated from the definitions behind `--help`. Do not edit it: cha
 `driftless man --out docs/reference/commands.md`. `driftless COMMAND --help` also shows examples.
 [Output, units and exit codes](events.md) are described separately.
 ";
-
-/// For each argument's row, the first command that has it. Later commands link to that one.
-type Described = BTreeMap<String, String>;
 
 /// The reference of `program` and of all its visible subcommands.
 pub(super) fn reference(mut program: Command) -> String {
@@ -25,8 +20,7 @@ pub(super) fn reference(mut program: Command) -> String {
     page += "\n## Options of every command\n";
     page +=
         &table(program.get_arguments().filter(|argument| argument.is_global_set() && is_visible(argument)));
-    let mut described = Described::new();
-    page.extend(subcommands(&program).map(|command| section(command, &mut described)));
+    page.extend(subcommands(&program).map(section));
     page
 }
 
@@ -35,7 +29,7 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 }
 
 /// A command's section, followed by those of its subcommands.
-fn section(command: &Command, described: &mut Described) -> String {
+fn section(command: &Command) -> String {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let mut text = format!("\n## {name}\n\n{}\n\n", escaped(about.trim()));
@@ -46,23 +40,9 @@ fn section(command: &Command, described: &mut Described) -> String {
             text += &format!("- Usage: `{form}`\n");
         }
     }
-    let (mut own, mut shared) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-    for argument in
-        command.get_arguments().filter(|argument| !argument.is_global_set() && is_visible(argument))
-    {
-        let first = described.entry(row(argument)).or_insert_with(|| name.to_owned());
-        if first == name {
-            own.push(argument);
-        } else {
-            let flag = argument.get_long().map_or_else(|| argument.to_string(), |long| format!("--{long}"));
-            shared.entry(first.clone()).or_default().push(format!("`{flag}`"));
-        }
-    }
-    for (first, flags) in shared {
-        text += &format!("- As for [`{first}`](#{}): {}\n", first.replace(' ', "-"), flags.join(", "));
-    }
-    text += &table(own.into_iter());
-    text.extend(subcommands(command).map(|command| section(command, described)));
+    text +=
+        &table(command.get_arguments().filter(|argument| !argument.is_global_set() && is_visible(argument)));
+    text.extend(subcommands(command).map(section));
     text
 }
 
@@ -124,15 +104,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_is_described_again_only_if_it_differs() {
+    fn an_option_is_described_for_every_command_that_has_it() {
         let command = |(name, help): (&'static str, &'static str)| {
             Command::new(name).arg(Arg::new("up").long("up").help(help))
         };
         let commands = [("new", "A limit"), ("join", "A limit"), ("plan", "A forecast")].map(command);
         let page = reference(Command::new("driftless").subcommands(commands));
-        for once in ["A limit", "A forecast", "- As for [`driftless new`](#driftless-new): `--up`"] {
-            assert_eq!(page.matches(once).count(), 1, "{page}");
-        }
+        assert_eq!(["A limit", "A forecast"].map(|help| page.matches(help).count()), [2, 1], "{page}");
     }
 
     #[test]
