@@ -1,6 +1,6 @@
 //! Compares a site's table with the session's schema, and counts what is dropped, filled or unknown. The result stays at the site.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Scale, Schema, Target};
@@ -26,6 +26,8 @@ pub struct Profile<'s> {
     /// The groups, and the rows that have none.
     pub records: u64,
     ungrouped: u64,
+    /// The number of rows of each group.
+    groups: HashMap<u64, u64>,
     columns: Vec<Tally>,
     label: Tally,
     skipped: Skipped,
@@ -184,9 +186,11 @@ impl<'s> Profile<'s> {
         needs_label: bool,
     ) -> Result<Profile<'s>, TableError> {
         let (mut columns, mut label) = (vec![Tally::default(); schema.columns.len()], Tally::default());
-        let (mut rows, mut ungrouped, mut groups) = (0, 0, HashSet::new());
+        let (mut rows, mut ungrouped, mut groups) = (0, 0, HashMap::new());
         let skipped = each_row(paths, schema, reading, needs_label, &mut |row| {
-            groups.extend(row.group);
+            if let Some(group) = row.group {
+                *groups.entry(group).or_default() += 1;
+            }
             (rows, ungrouped) = (rows + 1, ungrouped + u64::from(row.group.is_none()));
             label.add(row.label, String::new);
             columns
@@ -200,10 +204,19 @@ impl<'s> Profile<'s> {
             rows,
             records: groups.len() as u64 + ungrouped,
             ungrouped,
+            groups,
             columns,
             label,
             skipped,
         })
+    }
+
+    /// The number of records among the first validation `rows` of a session with this seed, which must have that many. It is a lower
+    /// bound if some rows have no group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn records_in_validation_rows(&self, seed: [u8; 32], rows: u64) -> u64 {
+        crate::split::records_in_validation_rows(&self.groups, seed, rows)
     }
 
     fn inputs(&self) -> impl Iterator<Item = (&String, &Kind, &Tally)> {

@@ -13,6 +13,8 @@ use crate::reading::Reading;
 
 /// One in this many records is for validation.
 const ONE_IN: u64 = 10;
+/// The lowest hash of a validation record.
+const FIRST_VALIDATED: u64 = u64::MAX - u64::MAX / ONE_IN;
 
 /// How rows with the same inputs and label are split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,20 +55,18 @@ pub fn split(
     let are_apart = repeats == Repeats::Apart || has_few_combinations(&table, schema);
     let (mut seen, mut bytes) = (HashMap::new(), Vec::new());
     let mut hash = |at: usize| {
+        if let Some(group) = group(at) {
+            return group_hash(seed, group);
+        }
         bytes.clear();
         bytes.extend(seed);
-        match group(at) {
-            Some(group) => bytes.extend(group.to_le_bytes()),
-            None => {
-                // Adding 0 turns -0 into 0.
-                row(at).iter().for_each(|value| bytes.extend_from_slice(&(value + 0.0).to_le_bytes()));
-                bytes.extend(table.labels[at].to_le_bytes());
-                if are_apart {
-                    let copy: &mut u32 = seen.entry(short_hash(&bytes)).or_default();
-                    *copy += 1;
-                    bytes.extend(copy.to_le_bytes());
-                }
-            }
+        // Adding 0 turns -0 into 0.
+        row(at).iter().for_each(|value| bytes.extend_from_slice(&(value + 0.0).to_le_bytes()));
+        bytes.extend(table.labels[at].to_le_bytes());
+        if are_apart {
+            let copy: &mut u32 = seen.entry(short_hash(&bytes)).or_default();
+            *copy += 1;
+            bytes.extend(copy.to_le_bytes());
         }
         short_hash(&bytes)
     };
@@ -82,7 +82,7 @@ pub fn split(
         }
     };
     // A tiny table still gets a record on each side.
-    let first_validated = (u64::MAX - u64::MAX / ONE_IN).clamp(lowest + 1, highest);
+    let first_validated = FIRST_VALIDATED.clamp(lowest + 1, highest);
     let training = &order[..order.partition_point(|(hash, _)| *hash < first_validated)];
     let records = training.chunk_by(|one, next| one.0 == next.0 && group(one.1).is_some());
     let record_ends = records.scan(0, |end, record| {
@@ -93,6 +93,25 @@ pub fn split(
     order.iter().for_each(|(_, at)| features.extend_from_slice(row(*at)));
     let labels = order.iter().map(|(_, at)| table.labels[*at]).collect();
     Ok(Split { record_ends: record_ends.collect(), rows: Encoded { features, labels } })
+}
+
+fn group_hash(seed: [u8; 32], group: u64) -> u64 {
+    short_hash(&[&seed[..], &group.to_le_bytes()].concat())
+}
+
+/// The fewest records among the first validation `rows`, given the number of rows of each group.
+pub(crate) fn records_in_validation_rows(groups: &HashMap<u64, u64>, seed: [u8; 32], rows: u64) -> u64 {
+    let mut order: Vec<(u64, u64)> =
+        groups.iter().map(|(group, size)| (group_hash(seed, *group), *size)).collect();
+    order.sort_unstable();
+    let first_validated = FIRST_VALIDATED.min(order.last().map_or(0, |(hash, _)| *hash));
+    let (mut records, mut left) = (0, rows);
+    for (_, size) in order.iter().filter(|(hash, _)| *hash >= first_validated) {
+        records += u64::from(left > 0);
+        left = left.saturating_sub(*size);
+    }
+    // The rows that are left have no group.
+    records + left
 }
 
 /// Record-level privacy protects a group only if all its rows are known to belong to it.

@@ -115,11 +115,20 @@ impl TableReader {
         rows * (2 * size_of::<f32>() as u64 * (self.schema.inputs() as u64 + 1) + SPLIT_BYTES)
     }
 
-    /// The number of records among the validation rows of the `table` that was opened from these files.
-    pub(crate) fn validation_records(&self, files: &[PathBuf], table: &Table) -> Result<u64, TableError> {
-        Ok(match self.schema.group_column().is_some() {
-            true => self.profile(files, true)?.records.saturating_sub(table.records() as u64),
-            false => table.validation_rows(),
+    /// The number of records among the first validation `rows` of the `table` that was opened from these files.
+    pub(crate) fn validation_records(
+        &self,
+        files: &[PathBuf],
+        table: &Table,
+        rows: u64,
+    ) -> Result<u64, TableError> {
+        if self.schema.group_column().is_none() {
+            return Ok(rows);
+        }
+        let profile = self.profile(files, true)?;
+        Ok(match rows < table.validation_rows() {
+            true => profile.records_in_validation_rows(self.seed, rows),
+            false => profile.records.saturating_sub(table.records() as u64),
         })
     }
 

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
@@ -20,10 +19,6 @@ use super::Site;
 use super::budget::secret_random;
 use super::dp_sgd::DpSgd;
 use super::log::Logged;
-use crate::store::StoreError;
-
-/// How long to wait before writing to a full disk again.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// Carries out a session's orders on any engine.
 pub(crate) struct Gate<E> {
@@ -86,10 +81,8 @@ impl<E: Engine> Gate<E> {
             WorkDone::Measured { .. } => measuring
                 .filter(|_| measuring != self.measured)
                 .map(|ordinal| Logged::Update { stream: 0, ordinal, bytes: 0, hash: None, noise }),
-            WorkDone::Evaluated(Evaluation { loss, accuracy }) => self
-                .site
-                .shares_metrics()
-                .then_some(Logged::Metrics { loss: Some(*loss), accuracy: *accuracy }),
+            // Metrics are logged from the message that carries them.
+            WorkDone::Evaluated(_) => None,
             // These results stay on this machine.
             // Spot checks are made only on a shared dataset.
             WorkDone::SpotChecked(_)
@@ -99,28 +92,13 @@ impl<E: Engine> Gate<E> {
             | WorkDone::Failed(_) => None,
         };
         let Some(entry) = entry else { return done };
-        match self.log(&entry, is_wanted) {
+        match self.site.log_patiently(&entry, is_wanted) {
             Ok(()) => {
                 self.measured = measuring.or(self.measured);
                 done
             }
             Err(error) => {
                 WorkDone::Failed(EngineFailure::Other(format!("the audit log cannot be written: {error}")))
-            }
-        }
-    }
-
-    fn log(&self, entry: &Logged, is_wanted: impl Fn() -> bool) -> Result<(), StoreError> {
-        let mut warned = false;
-        loop {
-            match self.site.log(entry.clone()) {
-                Err(error @ StoreError::Full { .. }) if is_wanted() => {
-                    if !std::mem::replace(&mut warned, true) {
-                        tracing::warn!("nothing is sent until the audit log can be written: {error}");
-                    }
-                    std::thread::sleep(RETRY);
-                }
-                result => return result,
             }
         }
     }

@@ -1,6 +1,6 @@
 //! `audit.jsonl`: an append-only log of what left a site, one JSON object a line.
 //!
-//! An entry is durable before the session gets the result that it describes. The log can therefore list an update that a crash
+//! An entry is durable before the update or message that it describes can leave. The log can therefore list an update that a crash
 //! or a closed slot kept from being sent, but it never misses one that was sent.
 
 use std::collections::BTreeSet;
@@ -40,11 +40,58 @@ pub(crate) enum Logged {
     /// An update, with its hash before masking. A batch of per-sample measurements has neither length nor hash.
     Update { stream: u16, ordinal: u32, bytes: u64, hash: Option<Hash>, noise: bool },
     /// Validation metrics for the other members.
-    Metrics { loss: Option<f64>, accuracy: Option<f64> },
+    Metrics(SentMetrics),
+    /// The signed statement that accompanies an update.
+    Announcement(Announced),
+    /// A statement about the site's noise and its validation loss.
+    Declaration(Declared),
     /// The display name for the other members.
-    Name { text: String },
+    Name { text: String, serial: Option<u64> },
     /// A peer that can fetch updates: a member or voter, or else one that showed an invitation.
     Recipient { key: PeerKey, member: bool },
+}
+
+/// The content of a message with validation metrics. Earlier releases logged only the loss and the accuracy.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SentMetrics {
+    /// The height of the model that was measured.
+    pub model_height: Option<Height>,
+    pub rows: Option<u32>,
+    pub loss: Option<f64>,
+    pub accuracy: Option<f64>,
+    pub balanced_accuracy: Option<f64>,
+    pub auc: Option<f64>,
+}
+
+/// The content of an update's announcement.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Announced {
+    pub stream: u16,
+    pub ordinal: u32,
+    /// The digest of the parameters that the update started from.
+    pub base: Hash,
+    /// The hash of the update as it is sent, after any masking.
+    pub root: Hash,
+    pub bytes: u64,
+    /// The sites that get encrypted shares of its masks.
+    pub shares_for: Vec<PeerKey>,
+    pub steps: u32,
+    pub tokens: u64,
+    /// With private data, the site's training rows, or 0 if its weight does not depend on them. Otherwise the leased samples that were used.
+    pub samples: u64,
+    /// Steps per 1000 seconds.
+    pub speed: u32,
+}
+
+/// The content of a declaration.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Declared {
+    /// The height of the state at which it was made.
+    pub model_height: Height,
+    pub epsilon: Option<f32>,
+    pub per_record: Option<bool>,
+    /// Whether the validation loss has stopped improving.
+    pub converged: bool,
 }
 
 /// The log, open for appending.

@@ -11,7 +11,9 @@
 //! | `stated` | keeps a data folder that has stated a budget from sending without one |
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
 //! | `log` | `audit.jsonl`: everything that left |
-//! | `site` | these three files while a session runs, and the ten-record rule for updates and metrics |
+//! | `sent` | the log's entry for each message that says something about a site |
+//! | `small_counts` | which metrics may leave if they would show a count below ten |
+//! | `site` | the ledger, the requirements and the log while a session runs, and the ten-record rule for updates and metrics |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
@@ -22,7 +24,9 @@ mod ledger;
 pub(crate) mod log;
 mod promise;
 mod requirements;
+mod sent;
 mod site;
+pub(crate) mod small_counts;
 pub(crate) mod stated;
 pub(crate) mod statistics;
 pub(crate) mod summaries;

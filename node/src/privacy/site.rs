@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
@@ -15,8 +16,10 @@ use driftless_tables::MIN_RECORDS;
 use super::dp_sgd::{DpSgd, Growth};
 use super::log::{AuditLog, Logged};
 use super::{Ledger, PrivacyError, Requirements, Terms};
-use crate::store::validation::Metrics;
 use crate::store::{SessionFolder, StoreError};
+
+/// How long to wait before writing to a full disk again.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// The privacy state of one running session. The default is that of a peer with public data and no budget.
 #[derive(Debug, Default)]
@@ -39,10 +42,15 @@ pub(crate) struct DatasetSize {
     pub validation_records: u64,
 }
 
+impl DatasetSize {
+    /// No rule applies to a count before a trainer has reported it. The records of a text stay unknown.
+    const UNKNOWN: DatasetSize =
+        DatasetSize { training_rows: u64::MAX, training_records: u64::MAX, validation_records: u64::MAX };
+}
+
 #[derive(Debug)]
 struct Records {
-    /// `None` until a trainer has told it, and for text, whose records are unknown.
-    size: Option<DatasetSize>,
+    size: DatasetSize,
     ledger: Option<Ledger>,
     log: AuditLog,
     height: Height,
@@ -82,8 +90,13 @@ impl Site {
             let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.height());
             let height = recovered.blocks.last().map_or(snapshot, |last| last.block.height);
             let log = AuditLog::open(folder, height, height == 0 && recovered.signed.is_empty())?;
-            site.records =
-                Some(Mutex::new(Records { size: None, ledger, log, height, recipients: BTreeSet::new() }));
+            site.records = Some(Mutex::new(Records {
+                size: DatasetSize::UNKNOWN,
+                ledger,
+                log,
+                height,
+                recipients: BTreeSet::new(),
+            }));
         }
         Ok(site)
     }
@@ -105,22 +118,22 @@ impl Site {
 
     /// Sets what the ten-record rule is applied to.
     pub(crate) fn set_size(&self, size: DatasetSize) {
-        self.records().into_iter().for_each(|mut records| records.size = Some(size));
+        self.records().into_iter().for_each(|mut records| records.size = size);
     }
 
     /// Sets the number of records that the next validation metrics are about.
     pub(crate) fn set_validation_records(&self, count: u64) {
-        if let Some(mut records) = self.records() {
-            // While the size is unknown, no rule applies to updates.
-            let unknown =
-                DatasetSize { training_rows: u64::MAX, training_records: u64::MAX, validation_records: 0 };
-            records.size = Some(DatasetSize { validation_records: count, ..records.size.unwrap_or(unknown) });
-        }
+        self.records().into_iter().for_each(|mut records| records.size.validation_records = count);
+    }
+
+    /// Sets the number of rows, or of samples of a text, that `--require-rows` is compared with.
+    pub(crate) fn set_training_rows(&self, count: u64) {
+        self.records().into_iter().for_each(|mut records| records.size.training_rows = count);
     }
 
     /// Why the dataset is too small for an update to leave, if it is. Noise protects any number of records.
     pub(super) fn too_few(&self) -> Option<String> {
-        let DatasetSize { training_rows: rows, training_records: records, .. } = self.records()?.size?;
+        let DatasetSize { training_rows: rows, training_records: records, .. } = self.records()?.size;
         if rows < self.required_rows {
             return Some(format!(
                 "this site trains on {rows} rows, fewer than --require-rows {}",
@@ -130,32 +143,6 @@ impl Site {
         (records < MIN_RECORDS as u64 && self.budget.is_none()).then(|| {
             format!("this site trains on {records} records, and an update from fewer than {MIN_RECORDS} needs --privacy-budget")
         })
-    }
-
-    /// Logs and returns as much of some validation metrics as may leave. `rarest` is the number of rows of their rarest class.
-    pub(crate) fn release_metrics(
-        &self,
-        metrics: Metrics,
-        rarest: u64,
-    ) -> Result<Option<Metrics>, StoreError> {
-        if !self.shares_metrics() {
-            return Ok(None);
-        }
-        self.log(Logged::Metrics {
-            loss: Some(metrics.loss.into()),
-            accuracy: metrics.accuracy.map(f64::from),
-        })?;
-        // These two are means over the classes, so they show how each of a few cases was predicted.
-        Ok(Some(if rarest < MIN_RECORDS as u64 {
-            Metrics { balanced_accuracy: None, auc: None, ..metrics }
-        } else {
-            metrics
-        }))
-    }
-
-    /// Logs the display name. It may be sent once this has succeeded.
-    pub(crate) fn release_name(&self, text: &str) -> Result<(), StoreError> {
-        self.log(Logged::Name { text: text.into() })
     }
 
     /// What the other members are told of the budget.
@@ -173,7 +160,7 @@ impl Site {
 
     /// Whether validation metrics go to the other members.
     pub(crate) fn shares_metrics(&self) -> bool {
-        let size = self.records().and_then(|records| records.size);
+        let size = self.records().map(|records| records.size);
         self.shares_metrics && size.is_none_or(|size| size.validation_records >= MIN_RECORDS as u64)
     }
 
@@ -228,10 +215,30 @@ impl Site {
     }
 
     /// Appends to the audit log, durably.
-    pub(super) fn log(&self, what: Logged) -> Result<(), StoreError> {
+    pub(crate) fn log(&self, what: Logged) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
         let height = records.height;
         records.log.append(height, what)
+    }
+
+    /// Appends to the audit log, and waits for space on a full disk for as long as the entry `is_wanted`.
+    pub(crate) fn log_patiently(
+        &self,
+        entry: &Logged,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<(), StoreError> {
+        let mut warned = false;
+        loop {
+            match self.log(entry.clone()) {
+                Err(error @ StoreError::Full { .. }) if is_wanted() => {
+                    if !std::mem::replace(&mut warned, true) {
+                        tracing::warn!("nothing is sent until the audit log can be written: {error}");
+                    }
+                    std::thread::sleep(RETRY);
+                }
+                result => return result,
+            }
+        }
     }
 
     fn records(&self) -> Option<MutexGuard<'_, Records>> {

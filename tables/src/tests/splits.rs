@@ -51,3 +51,19 @@ fn a_table_of_few_combinations_keeps_all_of_them_for_training() {
     let [training, validation] = sides(&table, &infer(&table, &private()).unwrap().0.schema);
     assert!(training.len() == 6 && training == validation);
 }
+
+#[test]
+fn the_subjects_in_a_part_of_the_validation_rows_are_counted_exactly() {
+    // The subjects have from 1 to 99 rows, and each has a height of its own.
+    let table = lines("patient,height,age,label", 2500, |at| format!("P{0},{0}.5,{1}", at.isqrt(), rest(at)));
+    let schema = infer(&table, &Choices { group: Some("patient".into()), ..private() }).unwrap().0.schema;
+    let (folder, Split { rows, record_ends }) = (Folder::new(), split_of(&table, &schema));
+    let profile = Profile::read(&[folder.file("a.csv", &table)], &schema, &Reading::default(), true).unwrap();
+    let heights = rows.features.iter().step_by(schema.inputs()).skip(*record_ends.last().unwrap() as usize);
+    let mut seen = BTreeSet::new();
+    for (height, count) in heights.zip(1..) {
+        seen.insert(height.to_bits());
+        assert_eq!(profile.records_in_validation_rows([7; 32], count), seen.len() as u64);
+    }
+    assert!(seen.len() > 1);
+}

@@ -40,6 +40,7 @@ fn a_budget_waits_for_a_second_site_and_is_spent_once() {
         (&audit["members"], &audit["schema"]["label"]["name"]),
         (&json!([other.key()]), &json!("risk"))
     );
+    assert_eq!(audit["declarations"][0]["per_record"], false, "{audit}");
     assert_eq!(other.last_line("audit ward")["schema"], Value::Null);
 
     for (site, has_metrics) in [(&ward, false), (&other, true)] {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use serde_json::Value;
+
 use super::{BUDGET, Site, await_phrase, labs};
 
 const NUMBER: f64 = 739_154.0;
@@ -108,6 +110,40 @@ fn a_session_on_texts_stores_no_planted_word_at_another_site_and_weighs_sites_by
     }
 }
 
+/// Asserts that the audit of a `site` with 300 rows lists what the `other` site knows of it, and that this shows no small count.
+fn assert_audited(site: &Site, other: &Site) {
+    let lines = |site: &Site, command: &str| -> Vec<Value> {
+        site.run(command).done().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let (audit, members, key) =
+        (lines(site, "audit ward --json"), lines(other, "members ward --json"), site.key());
+    let (known, sent) = (
+        members.iter().find(|one| one["member"] == key).unwrap(),
+        audit.last().unwrap()["metrics"].as_array().unwrap(),
+    );
+    let number = |value: &Value| value.as_f64().map(|value| value as f32);
+    let held: Vec<_> = ["validation", "held_out"].iter().filter_map(|kind| known[kind].as_object()).collect();
+    assert!(!held.is_empty(), "{known}");
+    for metrics in held {
+        let is_same = |logged: &Value| {
+            metrics
+                .iter()
+                .all(|(name, value)| number(value) == number(&logged[name.replace("height", "model_height")]))
+        };
+        assert!(sent.iter().any(is_same), "{metrics:?} is not in {sent:?}");
+    }
+    let rows = number(&sent[0]["rows"]).unwrap();
+    for metrics in sent {
+        let accuracy = number(&metrics["accuracy"]).unwrap();
+        let is_reduced =
+            accuracy == (100.0 * accuracy).round() / 100.0 && metrics["balanced_accuracy"].is_null();
+        assert!(is_reduced || !(0.5..9.5).contains(&(rows * (1.0 - accuracy))), "{metrics}");
+    }
+    let counted = audit.iter().find(|update| update["block"].is_string()).unwrap();
+    assert_eq!(number(&counted["announced"]["samples"]), Some(300.0 - rows));
+    assert!(site.run("audit ward").done().contains(&format!("on {rows} rows")));
+}
+
 #[test]
 fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_updates() {
     // The second has about 30 validation rows, but of three patients.
@@ -123,11 +159,12 @@ fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_upda
         (audit["updates"] != 0, !audit["metrics"].as_array().unwrap().is_empty())
     };
     assert_eq!([&large, &small, &tiny].map(sent), [(true, true), (true, false), (false, false)]);
+    assert_audited(&large, &small);
 
     // With about 30 validation rows, the large site's confusion matrix is likely to have a small count.
     large.run(&format!("export ward --out {}", large.file("model"))).done();
     let read = |name: &str| std::fs::read_to_string(large.file(name)).unwrap();
-    let model: serde_json::Value = serde_json::from_str(&read("model/model.json")).unwrap();
+    let model: Value = serde_json::from_str(&read("model/model.json")).unwrap();
     let counts: Vec<Vec<u64>> = serde_json::from_value(model["held_out"]["confusion"].clone()).unwrap();
     assert!(counts.iter().flatten().all(|rows| !(1..10).contains(rows)), "{counts:?}");
     assert_eq!(read("model/README.md").contains("recall"), !counts.is_empty());

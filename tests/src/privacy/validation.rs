@@ -29,7 +29,7 @@ fn training_stops_by_itself_and_begins_again_for_a_late_site() {
     await_convergence(&mut creator);
     await_convergence(&mut third);
     assert!(tokens(&creator) >= first + 8000);
-    assert!(ward.run("members ward").done().contains("balanced accuracy"));
+    assert!(second.run("members ward").done().contains("balanced accuracy"));
     second.run("resume ward").done();
     creator.until("another round", |line| line["counted"] == 3);
 
@@ -37,10 +37,8 @@ fn training_stops_by_itself_and_begins_again_for_a_late_site() {
     creator.signal(libc::SIGINT);
     assert_eq!(creator.wait(), Some(0));
     let validated: Vec<&Value> = creator.events("validated").filter(|line| line["sites"] == 3).collect();
-    assert!(
-        validated.last().unwrap()["auc"].as_f64().unwrap() > 0.95
-            && validated[0]["balanced_accuracy"].is_f64()
-    );
+    assert!(validated.last().unwrap()["auc"].as_f64().unwrap() > 0.95);
+    assert!(joiner.events("validated").any(|line| line["balanced_accuracy"].is_f64()));
 
     let best = ward.last_line("eval ward --best");
     let block = creator.events("block").find(|block| block["height"] == best["height"]).unwrap();

@@ -1,4 +1,5 @@
 mod records;
+mod sent;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -182,19 +183,29 @@ fn a_method_that_goes_around_the_noise_releases_nothing() {
 }
 
 #[test]
-fn without_a_budget_updates_and_metrics_are_logged_and_a_torn_line_is_dropped() {
+fn without_a_budget_updates_are_logged_and_a_torn_line_is_dropped() {
     let (_data, folder) = ward(None);
     let compass = charter(MethodName::FedCompass);
     let site = || Site::open(&folder, &compass, CREATOR, &Recovered::default()).unwrap();
     encode(site(), &compass).unwrap();
     let path = folder.path().join("audit.jsonl");
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + &"{\"time\":".repeat(40)).unwrap();
-    execute(site(), &compass, Work::Evaluate { outer: compass.genesis_state().arrays[0].clone() });
-    let entries = logged(&folder);
-    assert!(matches!(entries[1], Logged::Update { noise: false, .. }));
-    assert_eq!(entries[2..], [Logged::Metrics { loss: Some(0.5), accuracy: Some(0.75) }]);
+    encode(site(), &compass).unwrap();
+    assert!(matches!(logged(&folder)[1..], [Logged::Update { noise: false, .. }, Logged::Update { .. }]));
     let log = Logbook::read(&folder).unwrap().unwrap();
     assert!(log.damaged == 0 && log.has_sent());
+}
+
+#[test]
+fn the_required_rows_also_hold_for_a_dataset_without_records() {
+    let (_data, folder) = ward(None);
+    Requirements { rows_per_update: Some(5), ..Requirements::default() }.write(&folder).unwrap();
+    let leaves = |rows| {
+        let site = open(&folder).unwrap();
+        site.set_training_rows(rows);
+        encode(site, &charter(MethodName::FedAvg)).is_ok()
+    };
+    assert_eq!([4, 5].map(leaves), [false, true]);
 }
 
 #[test]

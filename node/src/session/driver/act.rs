@@ -45,7 +45,11 @@ impl Driver {
                     Record::Offer(_) => self.exchange.hurry(),
                     _ => {}
                 }
+                self.log_record(&record).await?;
                 self.persist(record, sync).await?;
+            }
+            Output::Send { to, message: Message::HeldOut(signed) } => {
+                self.share_held_out(&to, &signed.content)
             }
             Output::Send { to, message } => self.send(&to, &message),
             Output::Publish(message) => self.publish(&message),
@@ -123,6 +127,9 @@ impl Driver {
     }
 
     pub(super) fn send(&mut self, to: &[PeerKey], message: &Message) {
+        if !self.log_message(message) {
+            return;
+        }
         let bytes = message.to_bytes();
         if matches!(message, Message::GetBlocks { .. } | Message::GetSnapshot { .. }) {
             to.iter().for_each(|peer| self.ask(*peer, bytes.clone()));

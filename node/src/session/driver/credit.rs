@@ -94,15 +94,10 @@ impl Driver {
     fn sign_name(&mut self) {
         if self.parts.name.has_changed().unwrap_or(false) {
             let (session, name) = (self.session_id(), self.parts.name.borrow_and_update().clone());
-            let name = name.filter(|name| {
-                let logged = self.parts.site.release_name(&name.text);
-                logged
-                    .inspect_err(|error| {
-                        tracing::warn!("the display name is not sent, since it cannot be logged: {error}")
-                    })
-                    .is_ok()
-            });
-            self.exchange.own_name = name.map(|name| name.signed(&self.parts.signer, session));
+            let name = name.map(|name| name.signed(&self.parts.signer, session));
+            // The name is logged once, although every request for the totals and every answer repeats it.
+            self.exchange.own_name =
+                name.filter(|name| self.log_message(&Message::GetCredit(Some(name.clone()))));
             self.exchange.hurry();
         }
         self.keep_name(self.exchange.own_name.clone());

@@ -10,7 +10,10 @@ const FILE: &str = "gossip-key";
 impl Driver {
     pub(super) fn publish(&mut self, message: &Message) {
         if self.session.may_gossip(message) {
-            return self.parts.control.publish(self.session_id(), self.session.encipher(message));
+            if self.log_message(message) {
+                self.parts.control.publish(self.session_id(), self.session.encipher(message));
+            }
+            return;
         }
         // A removed member has the newest key known here. Members that hear of a block directly will ask for it.
         let direct = match message {

@@ -5,6 +5,7 @@
 //! bounded channel.
 
 mod act;
+mod audited;
 mod clipped;
 mod conclusion;
 mod credit;

@@ -3,7 +3,6 @@
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
-use driftless_protocol::session::message::Message;
 
 use super::Driver;
 use crate::store::validation::{LATEST, Metrics};
@@ -23,18 +22,10 @@ impl Driver {
     }
 
     async fn script_reported(&mut self, state: State, metrics: Metrics) {
-        let (me, site) = (self.parts.control.key(), self.parts.site.clone());
+        let me = self.parts.control.key();
         if state.control.member(&me).is_some() {
-            site.set_validation_records(metrics.rows.into());
-            match tokio::task::spawn_blocking(move || site.release_metrics(metrics, 0)).await {
-                Ok(Ok(Some(released))) => {
-                    self.send(&self.other_sites(), &Message::Validation(released.message()))
-                }
-                Ok(Err(error)) => {
-                    tracing::warn!("cannot log the validation metrics, so they were not sent: {error}")
-                }
-                _ => {}
-            }
+            self.parts.site.set_validation_records(metrics.rows.into());
+            self.share_metrics(metrics, None);
         }
         let event = Event::Validated { sites: 1, metrics: metrics.message() };
         self.script_validated(state, &event);

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
-use driftless_protocol::session::message::{Message, Validation};
+use driftless_protocol::session::message::Validation;
 
 use super::Driver;
 use super::kept_states::has_untried_rate;
@@ -100,8 +100,7 @@ impl Driver {
 
     async fn measure(&mut self) -> Result<(), String> {
         let Some(Measured { rows, loss, quality, .. }) = self.measured().await? else { return Ok(()) };
-        let (state, me, site) =
-            (self.session.state().clone(), self.parts.control.key(), self.parts.site.clone());
+        let (state, me) = (self.session.state().clone(), self.parts.control.key());
         let classes = if let Quality::Classes(classes) = &quality { Some(classes) } else { None };
         // With one class only, the balanced accuracy would be that class's recall.
         let (balanced_accuracy, auc) =
@@ -110,19 +109,7 @@ impl Driver {
         let metrics =
             Metrics { height, rows: rows as u32, loss: loss as f32, accuracy, balanced_accuracy, auc };
         if state.control.member(&me).is_some() {
-            let rarest = classes
-                .iter()
-                .flat_map(|all| &all.classes)
-                .map(|class| class.rows)
-                .filter(|rows| *rows > 0)
-                .min();
-            let releasing =
-                tokio::task::spawn_blocking(move || site.release_metrics(metrics, rarest.unwrap_or(0)));
-            if let Some(released) =
-                releasing.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?
-            {
-                self.send(&self.other_sites(), &Message::Validation(released.message()));
-            }
+            self.share_metrics(metrics, classes.map(|classes| &classes.confusion[..]));
         }
         if let Some(validating) = &mut self.parts.validating {
             validating.latest.insert(me, metrics);

@@ -60,8 +60,10 @@ impl Node {
         engine: impl Engine + Send + 'static,
         rows: u64,
     ) -> Result<SessionHandle, NodeError> {
-        let start =
-            move |prepared: &Prepared, answers| Ok(started(prepared, engine, Steps::Here, rows, answers)?);
+        let start = move |prepared: &Prepared, answers| {
+            prepared.site.set_training_rows(rows);
+            Ok(started(prepared, engine, Steps::Here, rows, answers)?)
+        };
         self.run(session, options, Box::new(start)).await
     }
 
@@ -131,12 +133,12 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
     };
     if let (Data::Rows(table), true) = (&data, prepared.site.is_audited()) {
         let reader = TableReader::of(manifest, &prepared.folder)?;
-        let rows = table.validation_rows();
-        let records = reader.map_or(Ok(rows), |reader| reader.validation_records(&files, table))?;
+        let rows = table.validation_rows().min(SAMPLE as u64);
+        let records = reader.map_or(Ok(rows), |reader| reader.validation_records(&files, table, rows))?;
         prepared.site.set_size(DatasetSize {
             training_rows: table.training_rows(),
             training_records: table.records() as u64,
-            validation_records: records * SAMPLE as u64 / rows.max(SAMPLE as u64),
+            validation_records: records,
         });
     }
     // DP-SGD computes one record at a time, which a GPU or more threads would only slow down.
@@ -151,6 +153,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
         engine.ramp(RAMP);
     }
     let rows = engine.held_rows();
+    prepared.site.set_training_rows(rows);
     Ok(Trainer { validating, ..started(prepared, engine, Steps::Here, rows, answers)? })
 }
 
@@ -163,6 +166,7 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
     let (batches, rows) = match data {
         Some((Data::Texts(corpus), _)) => {
             let rows = corpus.samples();
+            prepared.site.set_training_rows(rows);
             (Batches::Tokens(Box::new(corpus)), Some(rows))
         }
         _ => (Batches::Indices, None),

@@ -21,11 +21,13 @@ use crate::error::{CommandError, no_privacy};
 use crate::files;
 use crate::offline;
 use crate::privacy::Ledger;
+use crate::privacy::log::{Announced, Declared, SentMetrics};
+use crate::store::validation::scores;
 use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, bytes, columns};
 use crate::verify::charter_of;
 use coverage::Coverage;
-use record::{Record, Update};
+use record::{Record, Sent, Update};
 
 /// List everything that this site sent in a session, who could receive it, and the privacy budget spent.
 #[derive(Debug, Clone, Args)]
@@ -39,13 +41,19 @@ pub struct AuditArguments {
     pub page: Option<PathBuf>,
 }
 
-const HEAD: [&str; 8] = ["height", "update", "steps", "bytes", "seconds", "to", "counted", "logged"];
+const HEAD: [&str; 11] =
+    ["height", "update", "steps", "tokens", "rows", "steps/s", "bytes", "seconds", "to", "counted", "logged"];
 
-fn cells(update: &Update, record: &Record) -> [String; 8] {
+fn cells(update: &Update, record: &Record) -> [String; 11] {
+    let announced = update.announced.as_ref();
+    let stated = |cell: fn(&Announced) -> String| announced.map_or_else(String::new, cell);
     [
         update.height.to_string(),
         update.ordinal.to_string(),
-        update.steps.map_or_else(String::new, |steps| steps.to_string()),
+        update.steps.map_or_else(|| stated(|sent| sent.steps.to_string()), |steps| steps.to_string()),
+        stated(|sent| sent.tokens.to_string()),
+        stated(|sent| if sent.samples > 0 { sent.samples.to_string() } else { String::new() }),
+        stated(|sent| format!("{:.1}", f64::from(sent.speed) / 1000.0)),
         update.bytes.to_string(),
         update.seconds.map_or_else(String::new, |at| format!("{at:.0}")),
         update.to.len().to_string(),
@@ -108,6 +116,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
         "record": coverage.record, "summaries": coverage.summaries, "not_covered": coverage.not_covered,
         "other_summaries": coverage.other_summaries, "names": record.names, "buffers": buffers,
+        "declarations": record.declarations,
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
@@ -150,13 +159,14 @@ fn details(
             .map(|schema| tables::lines_with(schema, if has_noise { NOISY } else { MOMENTS }))
             .unwrap_or_default(),
     );
-    let metrics = record.metrics.iter().map(|metrics| {
-        let loss = metrics.loss.map_or("not finite".into(), |loss| format!("{loss:.4}"));
-        let accuracy =
-            metrics.accuracy.map_or_else(String::new, |share| format!(", accuracy {:.1}%", 100.0 * share));
-        format!("  {} at height {}: loss {loss}{accuracy}", date(metrics.time), metrics.height)
-    });
-    section("Validation metrics sent to the other members:", metrics.collect());
+    section(
+        "Validation metrics sent to the other members:",
+        record.metrics.iter().map(metrics_line).collect(),
+    );
+    section(
+        "Declarations sent to the other members:",
+        record.declarations.iter().map(declaration_line).collect(),
+    );
     section(
         "Display names sent to the other members:",
         record.names.iter().map(|name| format!("  {name}")).collect(),
@@ -175,6 +185,29 @@ fn details(
         );
     }
     lines
+}
+
+fn metrics_line(sent: &Sent<SentMetrics>) -> String {
+    let SentMetrics { model_height, rows, loss, accuracy, balanced_accuracy, auc } = sent.content;
+    let loss = loss.map_or("not finite".into(), |loss| format!("{loss:.4}"));
+    let narrow = |share: Option<f64>| share.map(|share| share as f32);
+    let scores = scores(narrow(accuracy), narrow(balanced_accuracy), narrow(auc));
+    let rows = rows.map_or_else(String::new, |rows| format!(", on {rows} rows"));
+    format!(
+        "  {} at height {}: loss {loss}{scores}{rows}",
+        date(sent.time),
+        model_height.unwrap_or(sent.height)
+    )
+}
+
+fn declaration_line(sent: &Sent<Declared>) -> String {
+    let Declared { model_height, epsilon, per_record, converged } = sent.content;
+    let unit = if per_record == Some(true) { "record" } else { "site" };
+    let noise =
+        epsilon.map_or("no noise".into(), |epsilon| format!("a budget of epsilon {epsilon} per {unit}"));
+    let verdict =
+        if converged { "the validation loss has stopped improving" } else { "training should continue" };
+    format!("  {} at height {model_height}: {noise}; {verdict}", date(sent.time))
 }
 
 fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>) -> String {

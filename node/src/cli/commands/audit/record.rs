@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::error::CommandError;
 use crate::privacy::Ledger;
-use crate::privacy::log::{Entry, Logbook, Logged};
+use crate::privacy::log::{Announced, Declared, Entry, Logbook, Logged, SentMetrics};
 use crate::store::SessionFolder;
 use crate::verify::{Followed, follow};
 
@@ -36,15 +36,17 @@ pub(super) struct Update {
     pub time: Option<u64>,
     /// Who could fetch it then.
     pub to: BTreeSet<PeerKey>,
+    /// What the site stated with it, if the log has that.
+    pub announced: Option<Announced>,
 }
 
-/// Validation metrics that went to the other members.
+/// A statement that went to the other members.
 #[derive(Debug, Serialize)]
-pub(super) struct Metrics {
+pub(super) struct Sent<T> {
     pub height: Height,
     pub time: u64,
-    pub loss: Option<f64>,
-    pub accuracy: Option<f64>,
+    #[serde(flatten)]
+    pub content: T,
 }
 
 /// Something that the record cannot show.
@@ -58,7 +60,8 @@ pub(super) struct Gap {
 #[derive(Debug, Default)]
 pub(super) struct Record {
     pub updates: Vec<Update>,
-    pub metrics: Vec<Metrics>,
+    pub metrics: Vec<Sent<SentMetrics>>,
+    pub declarations: Vec<Sent<Declared>>,
     /// The display names that it has had.
     pub names: BTreeSet<String>,
     /// Peers that were members or voters.
@@ -148,12 +151,24 @@ impl Record {
         };
         let mut in_chain: BTreeMap<_, usize> = self.updates.iter().map(name).zip(0..).collect();
         let mut recipients = BTreeSet::new();
+        // The latest update of each slot, which is the one that an announcement is about.
+        let mut latest: BTreeMap<_, usize> =
+            self.updates.iter().map(|update| (update.stream, update.ordinal)).zip(0..).collect();
         for Entry { time, height, what } in log.entries.iter().cloned() {
             match what {
                 Logged::Begun { .. } => {}
-                Logged::Name { text } => self.names.extend((!text.is_empty()).then_some(text)),
-                Logged::Metrics { loss, accuracy } => {
-                    self.metrics.push(Metrics { height, time, loss, accuracy })
+                Logged::Name { text, .. } => self.names.extend((!text.is_empty()).then_some(text)),
+                Logged::Metrics(content) => self.metrics.push(Sent { height, time, content }),
+                // A declaration is sent again until a block has it.
+                Logged::Declaration(content)
+                    if self.declarations.iter().any(|known| known.content == content) => {}
+                Logged::Declaration(content) => self.declarations.push(Sent { height, time, content }),
+                Logged::Announcement(announced) => {
+                    let Announced { stream, ordinal, bytes, .. } = announced;
+                    let at = *latest.entry((stream, ordinal)).or_insert_with(|| {
+                        self.add_update(Update { height, stream, ordinal, bytes, ..Update::default() })
+                    });
+                    self.updates[at].announced = Some(announced);
                 }
                 Logged::Recipient { key, member } => {
                     recipients.insert(key);
@@ -162,22 +177,31 @@ impl Record {
                 Logged::Update { stream, ordinal, bytes, hash, .. } => {
                     let root = hash.filter(|_| !is_masked).map(|hash| hash.to_string()).unwrap_or_default();
                     let at = in_chain.remove(&(stream, ordinal, root.clone())).unwrap_or_else(|| {
-                        self.updates.push(Update {
-                            height,
-                            stream,
-                            ordinal,
-                            bytes,
-                            root,
-                            ..Update::default()
-                        });
-                        self.updates.len() - 1
+                        self.add_update(Update { height, stream, ordinal, bytes, root, ..Update::default() })
                     });
+                    latest.insert((stream, ordinal), at);
                     self.updates[at].time = Some(time);
                     self.updates[at].to.extend(&recipients);
                 }
             }
         }
         self.followers = &log.followers() - &self.members;
+        self.add_gaps_of(log, in_chain.into_values());
+    }
+
+    /// Adds an update that no block counts, and returns its index.
+    fn add_update(&mut self, update: Update) -> usize {
+        self.updates.push(update);
+        self.updates.len() - 1
+    }
+
+    /// Notes what a log cannot show. `unlogged` has the indices of the counted updates that it lacks.
+    fn add_gaps_of(&mut self, log: &Logbook, unlogged: impl Iterator<Item = usize>) {
+        if self.metrics.iter().any(|sent| sent.content.model_height.is_none()) {
+            let text = "an earlier release logged only the loss and the accuracy of some metrics, and may also have sent their \
+                        number of rows, balanced accuracy and AUC";
+            self.gap("partial_metrics", text.into());
+        }
         let begun = log.entries.first().map_or(0, |entry| entry.height);
         if !log.is_complete() {
             self.gap(
@@ -190,7 +214,7 @@ impl Record {
         if log.damaged > 0 {
             self.gap("damaged_log", format!("{} lines of the audit log cannot be read", log.damaged));
         }
-        let unlogged = in_chain.values().filter(|at| self.updates[**at].height > begun).count();
+        let unlogged = unlogged.filter(|at| self.updates[*at].height > begun).count();
         if unlogged > 0 {
             let text = format!(
                 "{unlogged} counted updates are not in the audit log: a copy of this folder or an earlier release sent them, \
@@ -215,6 +239,7 @@ fn counted(followed: &Followed, key: PeerKey) -> Vec<Update> {
         root: payload.blob().map(|(root, _)| root.to_string()).unwrap_or_default(),
         seconds,
         time: None,
+        announced: None,
         to: before.members.iter().map(|member| member.key).filter(|one| *one != key).collect(),
     };
     let arrived = block.arrivals().filter(|arrival| arrival.update.by == key).map(|arrival| {

@@ -2,7 +2,6 @@
 
 mod external;
 mod model_card;
-mod small_counts;
 mod table;
 
 use std::io::ErrorKind;

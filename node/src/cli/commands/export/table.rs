@@ -9,7 +9,6 @@ use safetensors::tensor::{Dtype, TensorView};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
-use super::small_counts::reduced_metrics;
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
 use crate::creation::tables;
 use crate::engine::quality::Quality;
@@ -20,6 +19,7 @@ use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
+use crate::privacy::small_counts::{SmallCounts, rounded};
 use crate::terminal::output::Output;
 
 const MODEL: &str = "model.onnx";
@@ -46,7 +46,7 @@ pub(super) fn run(
     let reader = TableReader::of(&offline.charter.manifest, &offline.folder).ok().flatten();
     let rows = offline.texts().ok().zip(reader).and_then(|(files, reader)| {
         let Data::Rows(table) = reader.open(&files).ok()? else { return None };
-        let is_shown = !offline.charter.manifest.data.is_private() || reader.validation_records(&files, &table).ok()? >= MIN_RECORDS as u64;
+        let is_shown = !offline.charter.manifest.data.is_private() || reader.validation_records(&files, &table, table.validation_rows()).ok()? >= MIN_RECORDS as u64;
         if !is_shown {
             output.note(&format!("note: this site validates on fewer than {MIN_RECORDS} records, so its metrics are left out of the export"));
         }
@@ -107,6 +107,17 @@ fn shown_metrics(offline: &Offline, (quality, uncertainty): (Quality, Uncertaint
     lines
         .push(format!("The other metrics are left out, because they would show counts below {MIN_RECORDS}."));
     (object, lines)
+}
+
+/// The figures that may be shown in place of all metrics, if those would tell how a few rows were classified.
+fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Option<f64>); 3]> {
+    let Quality::Classes(found) = quality else { return None };
+    let small = SmallCounts::of(&found.confusion)?;
+    Some([
+        ("accuracy", Some(rounded(found.accuracy))),
+        ("balanced_accuracy", small.class_mean(Some(found.balanced_accuracy))),
+        ("auc", small.class_mean(found.auc)),
+    ])
 }
 
 fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {

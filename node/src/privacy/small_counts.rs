@@ -1,0 +1,97 @@
+//! The ten-record rule for classification metrics, in an export and in messages to other sites.
+
+use driftless_tables::MIN_RECORDS;
+
+use crate::store::validation::Metrics;
+
+/// A confusion matrix has a count from one to nine, which its metrics must not give away.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SmallCounts {
+    has_rare_class: bool,
+}
+
+impl SmallCounts {
+    /// Looks at a matrix with one row per true class. Returns `None` if all its metrics may leave as they are.
+    pub(crate) fn of(confusion: &[Vec<u64>]) -> Option<SmallCounts> {
+        let has_rare_class = confusion.iter().any(|class| is_small(class.iter().sum()));
+        confusion.iter().flatten().copied().any(is_small).then_some(SmallCounts { has_rare_class })
+    }
+
+    /// What may leave of a mean over the classes, such as the AUC. With a rare class it would show how each of its rows was predicted.
+    pub(crate) fn class_mean(self, mean: Option<f64>) -> Option<f64> {
+        mean.filter(|_| !self.has_rare_class).map(rounded)
+    }
+}
+
+fn is_small(count: u64) -> bool {
+    (1..MIN_RECORDS as u64).contains(&count)
+}
+
+/// Rounds to two decimals, because an exact ratio gives away its numerator and its denominator.
+pub(crate) fn rounded(ratio: f64) -> f64 {
+    (100.0 * ratio).round() / 100.0
+}
+
+/// What other sites may get of some metrics. Without a `confusion` matrix, the counts are the rows that were predicted rightly and wrongly.
+pub(crate) fn for_other_sites(metrics: Metrics, confusion: Option<&[Vec<u64>]>) -> Metrics {
+    let Metrics { height, rows, loss, accuracy: Some(accuracy), balanced_accuracy: _, auc } = metrics else {
+        return metrics;
+    };
+    let right_and_wrong = [accuracy, 1.0 - accuracy].map(|share| (share * rows as f32).round() as u64);
+    let Some(small) = SmallCounts::of(confusion.unwrap_or(&[right_and_wrong.into()])) else { return metrics };
+    Metrics {
+        height,
+        rows,
+        // The loss is no ratio of counts, and early stopping compares it to a thousandth.
+        loss,
+        accuracy: Some(rounded(accuracy.into()) as f32),
+        // Unlike an export, a message states the rows. With them, even rounded values of both accuracies can be solved for the matrix.
+        balanced_accuracy: None,
+        auc: small.class_mean(auc.map(f64::from)).map(|auc| auc as f32),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The shared accuracy, balanced accuracy and AUC of a model whose AUC is 0.875.
+    fn shared(confusion: [[u64; 2]; 2]) -> [Option<f32>; 3] {
+        let [[cleared, alarmed], [missed, found]] = confusion.map(|class| class.map(|rows| rows as f32));
+        let (well, ill) = (cleared + alarmed, missed + found);
+        let metrics = Metrics {
+            height: 1,
+            rows: (well + ill) as u32,
+            loss: 0.5,
+            accuracy: Some((cleared + found) / (well + ill)),
+            balanced_accuracy: Some((cleared / well + found / ill) / 2.0),
+            auc: Some(0.875),
+        };
+        let sent = for_other_sites(metrics, Some(&confusion.map(Vec::from)));
+        [sent.accuracy, sent.balanced_accuracy, sent.auc]
+    }
+
+    #[test]
+    fn counts_below_ten_are_withheld_and_so_are_means_over_a_rare_class() {
+        assert_eq!(shared([[60, 0], [10, 10]]), [Some(0.875), Some(0.75), Some(0.875)]);
+        assert_eq!(shared([[17, 1], [3, 13]]), [Some(0.88), None, Some(0.88)]);
+        assert_eq!(shared([[17, 1], [3, 13]]), shared([[14, 4], [0, 16]]));
+        assert_eq!(shared([[80, 0], [0, 9]]), [Some(1.0), None, None]);
+    }
+
+    #[test]
+    fn the_accuracy_of_a_script_is_rounded_if_few_rows_are_wrong() {
+        let metrics = |rows| Metrics {
+            height: 1,
+            rows,
+            loss: 0.5,
+            accuracy: Some(0.875),
+            balanced_accuracy: None,
+            auc: None,
+        };
+        assert_eq!(
+            [72, 80].map(|rows| for_other_sites(metrics(rows), None).accuracy),
+            [Some(0.88), Some(0.875)]
+        );
+    }
+}
