@@ -90,7 +90,10 @@ impl Decide {
         self.candidates.keep(block.hash(), state);
         if let Some((.., since)) = self.voting.proposing.take_if(|owed| (owed.0, owed.1) == (height, attempt))
         {
-            self.voting.took(now, Some(since));
+            // Waiting for the heartbeat is no work, and must not lengthen the timeouts of the following heights.
+            let is_heartbeat =
+                block.closings().next().is_none() && now >= cx.head_at + cx.charter.manifest.heartbeat;
+            self.voting.took(now, Some(since).filter(|_| !is_heartbeat));
             self.voting.consensus.value_ready(now, height, attempt, block);
         }
     }
