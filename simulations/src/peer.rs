@@ -181,6 +181,9 @@ impl Peer {
         session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
         if let EngineKind::CpuWith(PeerTask { shard: Some(shard), .. }) = &self.setup.engine {
             session.declare_rows(u32::try_from(shard.len()).unwrap_or(u32::MAX));
+        } else if let EngineKind::StandIn { .. } = self.setup.engine {
+            // The stand-in has no rows, but sites that are weighted by theirs should differ.
+            session.declare_rows(1 + u32::from(self.key.0[0]));
         }
         if self.keeps_serving {
             session.keep_serving();

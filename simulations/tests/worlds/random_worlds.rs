@@ -1,11 +1,17 @@
 //! Tests with the random simulations of `search`.
 
+use driftless_protocol::agreed::manifest::{Admission, Manifest};
 use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Reach;
 use driftless_sim::search::{Draw, Finding, search, shrink, try_out};
 
 use crate::support::at;
+
+/// Whether a seed's settings are random. The planner, which decides the others, is slow in a test build.
+fn is_quick_to_draw(seed: &u64) -> bool {
+    seed % 5 != 2
+}
 
 /// `./test long search` tries 20,000.
 #[test]
@@ -71,6 +77,17 @@ fn a_contributor_with_a_slow_uplink_does_not_keep_others_from_the_last_block() {
     }
 }
 
+/// Only a restarted voter is ready to close a round of sites, so the others have nothing to propose until the heartbeat.
+#[test]
+fn waiting_for_the_heartbeat_does_not_lengthen_later_timeouts() {
+    assert_eq!(try_out(&Draw::new(1_597)), Ok(()));
+}
+
+#[test]
+fn a_rollback_of_scripts_keeps_their_counted_tokens() {
+    assert_eq!(try_out(&Draw::new(217)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {
@@ -88,7 +105,7 @@ fn every_kind_of_fault_occurs_in_some_simulations() {
     ];
     assert!(worlds.iter().all(|worlds| (100..=250).contains(worlds)), "{worlds:?}");
     // Every fault has ended by the time of the last one, also if voters must be elected first.
-    for draw in draws.into_iter().chain((0..1000).map(Draw::new)) {
+    for draw in draws.into_iter().chain((0..1000).filter(is_quick_to_draw).map(Draw::new)) {
         let over = |(at, fault): &(driftless_protocol::basics::time::Time, Fault)| match fault {
             Fault::Full { lasting, .. } | Fault::Slow { lasting, .. } => *at + *lasting <= draw.faults_end(),
             _ => *at <= draw.faults_end(),
@@ -98,9 +115,35 @@ fn every_kind_of_fault_occurs_in_some_simulations() {
 }
 
 #[test]
-fn about_half_of_the_simulations_have_rules_7() {
-    let newest = (0..300).filter(|seed| Draw::new(*seed).setup.manifest.rules == 7).count();
+fn about_half_of_the_simulations_with_random_settings_have_rules_7() {
+    let newest =
+        (0..375).filter(is_quick_to_draw).filter(|seed| Draw::new(*seed).setup.manifest.rules == 7).count();
     assert!((120..=180).contains(&newest), "{newest}");
+}
+
+#[test]
+fn the_search_covers_the_sessions_that_users_get() {
+    // No other simulation has both an owner and the default deadline of ten minutes.
+    let is_decided = |it: &Manifest| it.features().recovery && it.deadline.maximum >= Span::seconds(600);
+    // The first seeds have the common kinds, and the later ones the rare kinds.
+    let seeds = (0..70).chain([142, 157, 172, 197, 272, 357, 452]);
+    let decided: Vec<_> =
+        seeds.map(|seed| Draw::new(seed).setup.sealed_manifest()).filter(is_decided).collect();
+    assert!(decided.len() >= 18, "{}", decided.len());
+    let covers = |what: &str, is_it: fn(&Manifest) -> bool| assert!(decided.iter().any(is_it), "{what}");
+    covers("from scratch with the default of four peers", |it| it.extensions().tuned_for == Some(4));
+    covers("from scratch with a forecast", |it| it.extensions().tuned_for > Some(4));
+    covers("lookahead", |it| it.extensions().lookahead.is_some());
+    covers("an encoded mean", |it| it.extensions().fast_voters);
+    covers("LoRA", |it| it.extensions().rate_scaling.is_some());
+    covers("full fine-tuning", |it| it.training.learning_rate == 5e-5);
+    covers("scripts that share a dataset", |it| it.extensions().crowd_warmup.is_some());
+    covers("scripts at sites", |it| it.model.is_external() && it.data.is_private());
+    covers("weighted sites", |it| it.extensions().max_site_weight.is_some());
+    covers("a minimum of members", |it| it.extensions().min_members > 1);
+    covers("--method fedcompass", |it| it.method.is_asynchronous());
+    covers("--method co2", |it| it.method.window() == 2);
+    covers("--open", |it| it.admission == Admission::Open);
 }
 
 /// Two of five voters that are off for good stop them; everything else is left out.

@@ -99,7 +99,9 @@ impl Influence {
             }
         }
         tokens += self.updates(block, after)?;
-        if after.counted_tokens != block.rollback().map_or(before.counted_tokens, |to| to.tokens) + tokens {
+        // A script's scheduler cannot go back, so a rollback must leave its tokens as they are.
+        let rewound = block.rollback().filter(|_| !self.charter.manifest.model.is_external());
+        if after.counted_tokens != rewound.map_or(before.counted_tokens, |to| to.tokens) + tokens {
             let counted = after.counted_tokens as i128 - i128::from(before.counted_tokens);
             return Err(format!("{counted} tokens are counted, the block has {tokens}"));
         }

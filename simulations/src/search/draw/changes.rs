@@ -3,7 +3,7 @@
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::{Span, Time};
 
-use super::{Draw, FAULTS, growing};
+use super::{Draw, FAULTS, growing, may_vote};
 use crate::faults::Fault;
 use crate::random::Random;
 
@@ -20,7 +20,7 @@ pub(super) fn changes(draw: &mut Draw) {
     let owners: Vec<_> =
         (0..keys.len()).filter(|peer| setup.peers[*peer].seat).filter(stays).map(|peer| keys[peer]).collect();
     let others: Vec<_> = (0..keys.len())
-        .filter(|peer| !setup.peers[*peer].seat && !setup.elected)
+        .filter(|peer| !may_vote(&setup.peers[*peer]) && !setup.elected)
         .map(|peer| keys[peer])
         .collect();
     let has_recovery = matches!(setup.seed % 8, 1 | 6);
@@ -54,7 +54,7 @@ pub(super) fn changes(draw: &mut Draw) {
             .push((growing(setup, Time(random.below(FAULTS.0 / 2))), Fault::rollback(1 + random.below(10))));
     }
     let mut extensions = setup.manifest.extensions();
-    (extensions.owner, extensions.recovery) = (Some(owners[0]), has_recovery);
+    (extensions.owner, extensions.recovery) = (Some(owners[0]), extensions.recovery || has_recovery);
     draw.setup.manifest.set_extensions(extensions);
     draw.setup.faults.extend(faults);
 }

@@ -2,6 +2,7 @@
 //! the last fault it must finish within a bound.
 
 mod changes;
+mod decided;
 mod fast_voters;
 mod methods;
 mod mishaps;
@@ -54,17 +55,21 @@ pub struct Wish {
 }
 
 impl Draw {
-    /// The simulation of a seed. Half of them have the newest rules.
+    /// The simulation of a seed. Nearly a fifth have the settings of `driftless new`, and half of the others the newest rules too.
     #[must_use]
     pub fn new(seed: u64) -> Draw {
+        let has_newest_rules = Random::new(seed, "rules").chance(500);
+        if has_newest_rules && seed % 8 == 2 {
+            return mishaps::mishap(seed);
+        }
+        if has_newest_rules && seed % 16 == 11 {
+            return fast_voters::fast_voters(seed);
+        }
+        if seed % 5 == 2 {
+            return decided::decided(seed);
+        }
         let mut draw = Draw::with_oldest_rules(seed);
-        if Random::new(seed, "rules").chance(500) {
-            if seed % 8 == 2 {
-                return mishaps::mishap(seed);
-            }
-            if seed % 16 == 11 {
-                return fast_voters::fast_voters(seed);
-            }
+        if has_newest_rules {
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);
             methods::forwarding(&mut draw.setup);
@@ -105,13 +110,7 @@ impl Draw {
         setup.manifest.stop_at = Some(8 * 6 * setup.peers.len() as u64 * 12);
         let mut wishes = wishes(&mut random, &setup);
         elections(&mut setup, &mut wishes);
-        detection(&mut setup);
-        spared_disks(&mut setup);
-        copies(&mut setup);
-        reach(&mut setup);
-        spells(&mut setup);
-        clocks(&mut setup);
-        full_disks(&mut setup);
+        surroundings(&mut setup);
         Draw { setup, wishes, everybody: false }
     }
 
@@ -166,6 +165,13 @@ fn links(random: &mut Random, setup: &mut Setup) {
         bandwidth: random.chance(300).then_some(3_000),
         ..Link::default()
     };
+}
+
+/// Varies the machines and their connections.
+fn surroundings(setup: &mut Setup) {
+    for vary in [detection, spared_disks, copies, reach, spells, clocks, full_disks] {
+        vary(setup);
+    }
 }
 
 /// Failure detection is either as slow as in `node`, or fast.
@@ -315,7 +321,7 @@ fn a_byzantine_peer(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "liars");
     let kinds = [Lie::Equivocates, Lie::StaleBase, Lie::Certifies];
     let lie = kinds[random.below(kinds.len() as u64) as usize];
-    let contributes = |peer: &&mut PeerSetup| !peer.seat && peer.lie.is_none();
+    let contributes = |peer: &&mut PeerSetup| !may_vote(peer) && peer.lie.is_none();
     if let Some(peer) = setup.peers.iter_mut().find(contributes).filter(|_| random.chance(300)) {
         peer.lie = Some(lie);
     }
@@ -367,7 +373,11 @@ fn elections(setup: &mut Setup, wishes: &mut Vec<Wish>) {
 /// Whether the others can decide without a peer, and have one among them that heard it.
 fn spare(setup: &Setup, peer: usize) -> bool {
     let seats = setup.peers.iter().filter(|peer| peer.seat).count();
-    (seats > 3 && setup.quorum == QuorumRule::TwoThirds) || !setup.peers[peer].seat
+    (seats > 3 && setup.quorum == QuorumRule::TwoThirds) || !may_vote(&setup.peers[peer])
+}
+
+fn may_vote(peer: &PeerSetup) -> bool {
+    peer.seat || peer.options.stand == Some(true)
 }
 
 fn wishes(random: &mut Random, setup: &Setup) -> Vec<Wish> {
@@ -380,7 +390,7 @@ fn wishes(random: &mut Random, setup: &Setup) -> Vec<Wish> {
         wish(from, peer, Command::Pause);
         wish(from + Span::seconds(3), peer, Command::Resume);
     }
-    if !setup.peers[last].seat && random.chance(400) {
+    if !may_vote(&setup.peers[last]) && random.chance(400) {
         let command = if random.chance(500) { Command::Leave } else { Command::Finish };
         wish(at(random.below(15_000)), last, command);
     }
