@@ -45,6 +45,7 @@ mod effects;
 pub mod engine;
 pub mod faults;
 pub mod federated;
+mod fingerprint;
 #[allow(unreachable_pub)]
 #[doc(hidden)]
 pub mod flows;

@@ -4,12 +4,16 @@
 //! Most rows have their paper's inner optimizer. Those named `-muon` and `-inner` have TernLoCo's, so that
 //! they differ from it only in what is exchanged and in the outer step.
 
+use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Training};
+use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName};
 
 use super::Progress;
 use super::runs::{self, Outcome};
+use crate::fingerprint;
+use crate::scenario::Plan;
 use crate::setup::Setup;
 
 /// Peers of every session.
@@ -273,6 +277,17 @@ impl Row {
         match self.kind {
             Kind::Synchronous { .. } => runs::one_engine(&setup, tokens, progress),
             _ => runs::session(setup, progress),
+        }
+    }
+
+    /// The fingerprint of [`Row::run_in`].
+    pub(crate) fn fingerprint(&self, setup: Setup) -> Result<Hash, String> {
+        match self.kind {
+            Kind::Synchronous { .. } => fingerprint::of_engine(&setup),
+            _ => fingerprint::of_session(
+                &Plan { setup, wishes: Vec::new(), regions: Vec::new() },
+                Time(u64::MAX),
+            ),
         }
     }
 

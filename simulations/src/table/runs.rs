@@ -30,6 +30,16 @@ pub struct Outcome {
 /// # Errors
 /// A description of the failure.
 pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Outcome, String> {
+    one_engine_with(setup, tokens, None, progress)
+}
+
+/// Runs [`one_engine`], and validates on at most this many `windows`.
+pub(crate) fn one_engine_with(
+    setup: &Setup,
+    tokens: u64,
+    windows: Option<u64>,
+    progress: &Progress,
+) -> Result<Outcome, String> {
     let charter = Charter::new(setup.sealed_manifest()).map_err(|error| error.to_string())?;
     let own = setup
         .peers
@@ -51,7 +61,7 @@ pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Out
         }
         progress.add(per_step);
     }
-    let found = worker.engine().evaluate(None).map_err(|error| error.to_string())?;
+    let found = worker.engine().evaluate(windows).map_err(|error| error.to_string())?;
     let (loss, accuracy) = (found.loss, found.accuracy);
     Ok(Outcome { loss, accuracy, tokens: steps * per_step, contributions: 0, bytes: 0 })
 }

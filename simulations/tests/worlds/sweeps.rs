@@ -83,10 +83,12 @@ fn two_merged_shards_give_the_files_of_the_whole_sweep() {
 }
 
 #[test]
-fn a_run_is_repeated_when_its_dataset_has_changed() {
+fn a_run_is_repeated_when_the_code_or_its_dataset_has_changed() {
     let folder = study();
-    let options = "--vary method=muloco --vary period=4 --vary seed=1";
+    let options = "--out s --vary method=muloco --vary period=4 --vary seed=1";
     sweep(folder.path(), options, 0);
+    std::fs::write(folder.path().join("s/0000/fingerprint.txt"), "that of other code").unwrap();
+    assert!(sweep(folder.path(), options, 0).contains("done; 1 of 1 runs"));
     assert!(sweep(folder.path(), options, 0).contains("1 of 1 runs are already complete"));
     std::fs::write(folder.path().join("in/text.txt"), &TINY_SHAKESPEARE[1_000..2_000]).unwrap();
     assert!(!sweep(folder.path(), options, 0).contains("already complete"));

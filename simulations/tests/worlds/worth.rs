@@ -23,7 +23,7 @@ fn a_scenario_that_names_the_planners_batch_size_gets_the_same_session() {
 }
 
 #[test]
-fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_no_finished_run() {
+fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_only_the_runs_of_other_code() {
     let folder = tempfile::tempdir().unwrap();
     let text = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compute/data/tinyshakespeare.txt");
     std::fs::copy(text, folder.path().join("text")).unwrap();
@@ -45,8 +45,18 @@ fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_no_finished_run
     let counts: Vec<usize> = by_tokens.into_values().collect();
     assert!(counts[0] > 4 && counts.ends_with(&[1]), "{runs}");
 
-    let (second, same_runs) = table();
-    assert_eq!(same_runs, runs);
+    // One run is from a release without fingerprints, and one from another engine. Both stay in the file.
+    // Lines 1 to 3 would not do, since they all have a batch size of 1 and so are the same run.
+    let lines: Vec<&str> = runs.lines().collect();
+    let without = |line: usize| lines[line].split_once(r#","fingerprint""#).unwrap().0;
+    let stale = runs.replacen(lines[4], &format!("{}}}", without(4)), 1).replacen(
+        lines[5],
+        &format!(r#"{},"fingerprint":"{}"}}"#, without(5), "0".repeat(64)),
+        1,
+    );
+    std::fs::write(folder.path().join("runs"), &stale).unwrap();
+    let (second, more_runs) = table();
+    assert_eq!(more_runs, format!("{stale}{}\n{}\n", lines[4], lines[5]));
     let worth = |line: &Value| line["worth"].as_f64().unwrap();
     assert!(
         (worth(&second) - worth(&first)).abs() < 1e-9 && second["estimate"] == first["estimate"],

@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use driftless_output::Inputs;
+use driftless_protocol::basics::time::Time;
 use serde_json::Value;
 
 use super::grid::{Axis, Grid, Shard, label};
@@ -14,10 +15,14 @@ use super::marks::{Mark, marks};
 use super::settings::{Settings, fingerprint, settings};
 use crate::commands::living::simulate;
 use crate::report::{Run, write_file};
-use crate::scenario::{Scenario, ScenarioError};
+use crate::scenario::{Plan, Scenario, ScenarioError};
 
 /// The file in a run's folder that is written last, and so marks the run as complete.
 const SETTINGS: &str = "settings.json";
+/// The file in a run's folder that says how the program trained it; see [`crate::fingerprint`].
+const FINGERPRINT: &str = "fingerprint.txt";
+/// The trial for a fingerprint takes at most the first of this many parts of a scenario's time.
+const TRIAL_PARTS: u64 = 8;
 
 /// One combination of values.
 pub(super) struct Point {
@@ -92,6 +97,25 @@ impl Point {
         serde_json::from_str(&read("summary.json").filter(|_| is_same)?).ok()
     }
 
+    fn fingerprint_text(&self, plan: &Plan) -> Result<String, String> {
+        let end = Time(self.scenario.timing().end.0 / TRIAL_PARTS);
+        Ok(format!("{}\n", crate::fingerprint::of_session(plan, end)?))
+    }
+
+    /// The summary in this point's folder, if its run was trained as this program would train it.
+    fn current_result(&self) -> Option<Value> {
+        let summary = self.result_in(&self.folder)?;
+        let stored = std::fs::read_to_string(self.folder.join(FINGERPRINT)).ok();
+        if stored.is_none() || stored != self.fingerprint_text(&self.scenario.plan().ok()?).ok() {
+            eprintln!(
+                "{}: running again, because the stored run is from other code or another type of CPU",
+                self.name
+            );
+            return None;
+        }
+        Some(summary)
+    }
+
     /// Whether this point's result was written before the running program was built or installed.
     fn is_older_than_program(&self) -> bool {
         let modified = |path: PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
@@ -104,6 +128,7 @@ impl Point {
         let settings = self.folder.join(SETTINGS);
         // If it is there and cannot be removed, it cannot be written either.
         let _ = std::fs::remove_file(&settings);
+        let _ = std::fs::remove_file(self.folder.join(FINGERPRINT));
         write()?;
         write_file(&settings, &self.settings_text(), &Inputs::default())?;
         // Parsing may round a number, so all summaries take this way, whether they are fresh, resumed or merged.
@@ -115,6 +140,7 @@ impl Point {
     fn run(&self) -> Result<Value, String> {
         let Scenario { name, about, .. } = &self.scenario;
         let plan = self.scenario.plan().map_err(|error| error.to_string())?;
+        let fingerprint = self.fingerprint_text(&plan)?;
         let mut world = plan.world().map_err(|error| error.to_string())?;
         let (summary, _) = simulate(&mut world, &self.scenario.timing(), &mut |_| {});
         let run = Run {
@@ -125,7 +151,10 @@ impl Point {
             summary: &summary,
             world: &world,
         };
-        self.replace(|| run.write(&self.folder, false))
+        self.replace(|| {
+            run.write(&self.folder, false)?;
+            write_file(&self.folder.join(FINGERPRINT), &fingerprint, &Inputs::default())
+        })
     }
 
     /// Copies the results of this point from another folder.
@@ -154,21 +183,35 @@ fn finished(points: Vec<Point>, summaries: Vec<Option<Value>>) -> Vec<Finished> 
         .collect()
 }
 
-/// Runs the points that have no result yet.
+/// The current result of each point. Their trials run in parallel.
+fn current_results(points: &[Point], threads: usize) -> Vec<Option<Value>> {
+    let (mut results, share) = (vec![None; points.len()], points.len().div_ceil(threads.max(1)).max(1));
+    std::thread::scope(|scope| {
+        for (points, results) in points.chunks(share).zip(results.chunks_mut(share)) {
+            scope.spawn(move || {
+                points.iter().zip(results).for_each(|(point, result)| *result = point.current_result())
+            });
+        }
+    });
+    results
+}
+
+/// Runs the points that have no current result.
 pub(super) fn run_missing(
     points: Vec<Point>,
     axes: &[Axis],
     threads: usize,
 ) -> Result<Vec<Finished>, String> {
-    let known: Vec<Option<Value>> = points.iter().map(|point| point.result_in(&point.folder)).collect();
+    let known = current_results(&points, threads);
     let missing: Vec<usize> = (0..points.len()).filter(|index| known[*index].is_none()).collect();
     if missing.len() < points.len() {
         eprintln!("{} of {} runs are already complete", points.len() - missing.len(), points.len());
     }
-    // A change to the code does not change the version.
+    // A fingerprint misses a change that shows only later in a run.
     if points.iter().zip(&known).any(|(point, known)| known.is_some() && point.is_older_than_program()) {
         eprintln!(
-            "warning: some of them are older than this program; if its code has changed, delete the output folder"
+            "warning: some of them are older than this program, and only their first rounds were compared; if its \
+             code for later events has changed, delete the output folder"
         );
     }
     let (next, begun) = (AtomicUsize::new(0), Instant::now());
@@ -201,7 +244,8 @@ pub(super) fn run_missing(
     error.map_or_else(|| Ok(finished(points, summaries)), Err)
 }
 
-/// Collects the result of every point from the output folders of shards.
+/// Collects the result of every point from the output folders of shards. Those may come from other types of CPU, so their
+/// fingerprints are not compared.
 pub(super) fn merge(points: Vec<Point>, folders: &[PathBuf]) -> Result<Vec<Finished>, String> {
     if let Some(folder) = folders.iter().find(|folder| !folder.is_dir()) {
         return Err(format!("--merge {}: there is no such folder", folder.display()));

@@ -35,7 +35,7 @@ pub struct Arguments {
     /// A plain text file to train on [default: a part of Shakespeare's plays]
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
-    /// Append every result to this file, and skip the runs that it already has
+    /// Append every result to this file, and skip the runs that it already has unless the code now trains them differently
     #[arg(long, value_name = "FILE")]
     pub results: Option<PathBuf>,
     /// Write an SVG plot of loss against bytes sent to this file
@@ -104,13 +104,20 @@ fn run_cell(
     scale_outer_rate(&mut setup.manifest.method, outer);
     arguments.data.iter().try_for_each(|text| setup.set_text(text))?;
     let Some(known) = known else { return row.run_in(setup, progress) };
-    let session = setup.sealed_manifest().id();
-    if let Some(outcome) = known.find(session) {
+    let (session, fingerprint) = (setup.sealed_manifest().id(), row.fingerprint(setup.clone())?);
+    if let Some(outcome) = known.find(session, fingerprint) {
         progress.add(arguments.tokens);
         return Ok(outcome);
     }
     let outcome = row.run_in(setup, progress)?;
-    let run = Run { row: row.name.into(), model: arguments.model.clone(), seed, outcome, session };
+    let run = Run {
+        row: row.name.into(),
+        model: arguments.model.clone(),
+        seed,
+        outcome,
+        session,
+        fingerprint: Some(fingerprint),
+    };
     known
         .add(&run)
         .map_err(|error| format!("cannot add its loss of {} to the results file: {error}", outcome.loss))?;

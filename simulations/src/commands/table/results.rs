@@ -20,6 +20,8 @@ pub(super) struct Run<O = Outcome> {
     pub outcome: O,
     /// The manifest's id, which changes with any hyperparameter, the dataset or the seed.
     pub session: Hash,
+    /// How the program trained it; see [`crate::fingerprint`]. The runs of earlier releases have none, and are never reused.
+    pub fingerprint: Option<Hash>,
 }
 
 /// An append-only JSON Lines file.
@@ -52,8 +54,17 @@ impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
         Ok(Results { file, runs })
     }
 
-    pub fn find(&self, session: Hash) -> Option<O> {
-        self.runs.iter().find(|run| run.session == session).map(|run| run.outcome.clone())
+    /// The outcome of a run with these settings, if it was trained as this program would train it.
+    pub fn find(&self, session: Hash, fingerprint: Hash) -> Option<O> {
+        let mut stored = self.runs.iter().filter(|run| run.session == session).peekable();
+        let Run { row, seed, .. } = *stored.peek()?;
+        let current = stored.find(|run| run.fingerprint == Some(fingerprint));
+        if current.is_none() {
+            eprintln!(
+                "{row}, seed {seed}: training again, because the stored run is from other code or another type of CPU"
+            );
+        }
+        current.map(|run| run.outcome.clone())
     }
 
     pub fn add(&self, run: &Run<O>) -> io::Result<()> {
@@ -71,10 +82,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, r#"{"row":"mul"#).unwrap();
         let outcome = Outcome { loss: 1.5, accuracy: None, tokens: 9, contributions: 2, bytes: 4 };
-        let run = Run { row: "a".into(), model: "b".into(), seed: 1, outcome, session: Hash::of(b"one") };
+        let [session, code, other] = [b"a", b"b", b"c"].map(|name| Hash::of(name));
+        let run =
+            Run { row: "a".into(), model: "b".into(), seed: 1, outcome, session, fingerprint: Some(code) };
         Results::open(file.path()).unwrap().add(&run).unwrap();
         let again = Results::open(file.path()).unwrap();
-        assert_eq!((again.find(run.session), again.find(Hash::of(b"other"))), (Some(outcome), None));
+        assert_eq!(again.find(session, code), Some(outcome));
+        assert_eq!((again.find(other, code), again.find(session, other)), (None, None));
 
         std::fs::write(&file, "my notes").unwrap();
         assert!(Results::<Outcome>::open(file.path()).is_err());

@@ -69,7 +69,7 @@ pub struct Arguments {
     /// With --check, require only this share of each goal
     #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
     goal: f64,
-    /// Keep the finished runs in this file, and reuse those that it has
+    /// Keep the finished runs in this file, and reuse them unless the code now trains them differently
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
     /// Tune the single machine only in runs of at most 1/2^N of the crowd's tokens; longer runs keep those settings

@@ -15,6 +15,7 @@ use super::super::results::{Results, Run};
 use super::Finished;
 use super::task::Task;
 use crate::commands::CommandError;
+use crate::fingerprint;
 use crate::setup::Setup;
 use crate::table::{Progress, runs};
 
@@ -170,12 +171,21 @@ impl<'a> Curve<'a> {
                 seed,
             );
             let session = driftless_protocol::Hash::of(format!("{settings:?}").as_bytes());
-            if let Some(Finished::Single(outcome)) = self.results.and_then(|results| results.find(session)) {
+            let fingerprint = fingerprint::of_engine(&setup)?;
+            if let Some(Finished::Single(outcome)) =
+                self.results.and_then(|results| results.find(session, fingerprint))
+            {
                 return Ok(outcome.loss);
             }
             let outcome = runs::one_engine(&setup, manifest.training.budget_tokens, &progress)?;
-            let run =
-                Run { row: format!("{offsets:?}"), model, seed, outcome: Finished::Single(outcome), session };
+            let run = Run {
+                row: format!("{offsets:?}"),
+                model,
+                seed,
+                outcome: Finished::Single(outcome),
+                session,
+                fingerprint: Some(fingerprint),
+            };
             self.results
                 .iter()
                 .try_for_each(|results| results.add(&run))

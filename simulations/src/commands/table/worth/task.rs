@@ -19,6 +19,7 @@ use tempfile::NamedTempFile;
 use super::super::results::{Results, Run};
 use super::Finished;
 use crate::commands::CommandError;
+use crate::fingerprint;
 use crate::random::Random;
 use crate::real_costs::step_tokens;
 use crate::scenario::{Plan, Scenario};
@@ -227,19 +228,27 @@ impl Task {
         // A plain `new` estimates other peers than these.
         let settings = chosen.settings.filter(|_| self.real.is_none());
         let estimate = settings.and_then(|settings| self.estimate(&settings)).map(|worth| worth.machines);
+        let Some(results) = results else { return Ok(Crowd { estimate, ..self.train(&plan, progress)? }) };
         let speed = self
             .real
             .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));
         let row = format!("{peers} peers{speed}{}{}", self.links, if is_rough { ", rough" } else { "" });
         let session = Hash::of(format!("{:?}", (plan.setup.manifest.id(), &row, values)).as_bytes());
-        if let Some(Finished::Crowd(crowd)) = results.and_then(|results| results.find(session)) {
+        let fingerprint = fingerprint::of_crowd(&plan)?;
+        if let Some(Finished::Crowd(crowd)) = results.find(session, fingerprint) {
             progress.add(self.tokens);
             return Ok(Crowd { estimate, ..crowd });
         }
         let crowd = self.train(&plan, progress)?;
-        let run =
-            Run { row, model: self.model.clone(), seed, outcome: Finished::Crowd(crowd.clone()), session };
-        results.iter().try_for_each(|results| results.add(&run)).map_err(|error| error.to_string())?;
+        let run = Run {
+            row,
+            model: self.model.clone(),
+            seed,
+            outcome: Finished::Crowd(crowd.clone()),
+            session,
+            fingerprint: Some(fingerprint),
+        };
+        results.add(&run).map_err(|error| error.to_string())?;
         Ok(Crowd { estimate, ..crowd })
     }
 
