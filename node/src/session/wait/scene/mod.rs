@@ -373,7 +373,7 @@ fn plain(waiting: Waiting, say: impl Fn(Matter, bool, &str, &[&str]) -> Wait) ->
         Waiting::Stopped => say(
             Matter::Stopped,
             false,
-            "training stopped because the loss or the parameters are not finite",
+            "training stopped because the loss or the parameters are not finite, or for the reason in the last warning",
             &["`driftless resume` restarts from the session's latest parameters"],
         ),
         Waiting::Spent => say(
