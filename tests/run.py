@@ -1,27 +1,31 @@
 """Runs the lints and all tests that this machine can run, and lists those that it cannot."""
 
 import argparse
-import os
 import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import needs
+from builds import cargo, use_programs
 from needs import PYTHON, ROOT, TARGET
 from phases import Phases
 
-# The whole workspace is always selected, so that libraries keep their features and are built once.
-WORKSPACE = ["--workspace", "--features", "driftless-sim/mutants"]
-OPTIMIZED = ("protocol", "compute", "sim")
-BUILD = [*WORKSPACE, *(f"--config=profile.dev.package.driftless-{name}.codegen-units=1" for name in OPTIMIZED)]
 # Parts of the names of the unit tests that need a GPU, and of the end-to-end tests that train nothing.
 GPU_TESTS = ["gpu::", "tests::gpu"]
 QUICK_TESTS = ["documents::", "fuzz_targets::", "help::", "workspace::", "--skip=documents::examples"]
+# A test is among the targets, because the tests' dependencies add features to those of the programs.
+PROGRAMS = cargo("build", "--bins", "--test=end_to_end")
+MODES = {
+    "quick": "only the lints and the fast tests",
+    "rust": "`cargo test` with the following arguments",
+    "python": "pytest with the following arguments",
+    "run": "the following command, with the test build's programs on the PATH",
+}
 
 
 def cargo_test(targets: str, *filters: str) -> list[str]:
-    return ["cargo", "test", *BUILD, "--no-fail-fast", *targets.split(), "--", *filters]
+    return cargo("test", "--no-fail-fast", *targets.split(), "--", *filters)
 
 
 def install_python_packages(phases: Phases, is_quick: bool) -> bool:
@@ -34,16 +38,19 @@ def install_python_packages(phases: Phases, is_quick: bool) -> bool:
 
 
 def lint_and_build(phases: Phases, has_python: bool, is_quick: bool) -> bool:
-    lints = {"fmt": ["--all", "--check"], "clippy": [*WORKSPACE, "--all-targets", "--", "-D", "warnings"]}
+    lints = {
+        "fmt": ["cargo", "fmt", "--all", "--check"],
+        "clippy": cargo("clippy", "--all-targets", "--", "-D", "warnings"),
+    }
     with ThreadPoolExecutor() as pool:
         # PyTorch is a large download, so it arrives while Rust is compiled.
         installing = pool.submit(lambda: has_python and install_python_packages(phases, is_quick))
-        for lint, options in lints.items():
+        for lint, command in lints.items():
             if not needs.succeeds("cargo", lint, "--version"):
                 phases.skip(f"cargo {lint}", "it is not installed (rustup component add clippy rustfmt)")
-            elif not phases.run(f"cargo {lint}", ["cargo", lint, *options]):
+            elif not phases.run(f"cargo {lint}", command):
                 return False
-        phases.run("build", ["cargo", "build", *BUILD, "--bins", "--tests"])
+        phases.run("build", cargo("build", "--bins", "--tests"))
     if installing.result():
         phases.run("ruff format", [PYTHON / "ruff", "format", "--check"])
         phases.run("ruff check", [PYTHON / "ruff", "check"])
@@ -87,10 +94,28 @@ def all_tests(phases: Phases, has_python: bool) -> None:
     python.result()
 
 
+def run_alone(mode: str, words: list[str]) -> int:
+    """Runs one command on the build that all tests use, and returns its exit code."""
+    if mode == "python" and not install_python_packages(Phases(), is_quick=False):
+        return 1
+    commands = {
+        "rust": [*needs.user_namespace(), *cargo("test", *words)],
+        "python": [str(PYTHON / "pytest"), "-m", "not long", *words],
+        "run": words,
+    }
+    return subprocess.call(PROGRAMS) or subprocess.call(commands[mode])
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="./test", description=__doc__, epilog="`./test long` runs what takes hours.")
-    parser.add_argument("mode", nargs="?", choices=["quick"], help="only the lints and the fast tests")
-    is_quick, phases = parser.parse_args().mode == "quick", Phases()
+    parser.add_argument("mode", nargs="?", choices=MODES, help="; ".join(map(": ".join, MODES.items())))
+    # The other words bypass the parser, which would drop a `--` among them.
+    mode, words = parser.parse_args(sys.argv[1:2]).mode, sys.argv[2:]
+    is_quick, phases = mode == "quick", Phases()
+    if is_quick and words:
+        parser.error("quick takes no arguments")
+    if mode == "run" and not words:
+        parser.error("run needs a command, such as `driftless --help`")
 
     needs.require_compilers()
     if needs.IS_LINUX:
@@ -101,9 +126,9 @@ def main() -> None:
         print(f"test: Python's lints and tests will be skipped, because {problem}", flush=True)
         phases.skip("ruff, mypy and the Python package's tests", problem)
 
-    os.environ["PATH"] = os.pathsep.join([str(TARGET / "debug"), os.environ["PATH"]])
-    wrapper = str(ROOT / "tests/rustc-wrapper")
-    os.environ.update(CARGO_INCREMENTAL="0", DRIFTLESS_IS_BUILT="1", RUSTC_WORKSPACE_WRAPPER=wrapper)
+    use_programs(TARGET / "debug")
+    if mode and not is_quick:
+        sys.exit(run_alone(mode, words))
     if not lint_and_build(phases, not problem, is_quick):
         phases.skip("all tests", "an earlier phase failed")
     elif is_quick:

@@ -33,7 +33,7 @@ fn the_command_reference_is_up_to_date() {
     let is_current = read_to_string(generated).unwrap() == page("reference/commands.md");
     assert!(
         is_current,
-        "docs/reference/commands.md is out of date: run `cargo run -- man --out docs/reference/commands.md`"
+        "docs/reference/commands.md is out of date: run `./test run driftless man --out docs/reference/commands.md`"
     );
 }
 

@@ -1,0 +1,50 @@
+"""The builds that the checks use: one for all tests, an optimized one, and those of released commits."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from needs import ROOT, TARGET
+
+# The releases whose public items are guarded, from the oldest to the latest.
+RELEASES = ("e85b8a00", "14da2612")
+# The whole workspace is always selected, so that libraries keep their features and are built once.
+WORKSPACE = ["--workspace", "--features", "driftless-sim/mutants"]
+OPTIMIZED = ("protocol", "compute", "sim")
+TEST_BUILD = [*WORKSPACE, *(f"--config=profile.dev.package.driftless-{name}.codegen-units=1" for name in OPTIMIZED)]
+RELEASE_BUILD = ["cargo", "build", "--locked", "--release", "--workspace"]
+
+
+def use_programs(*folders: Path) -> None:
+    """Lets this process's children find the programs there, and keeps them from building their own."""
+    os.environ.update(PATH=os.pathsep.join([*map(str, folders), os.environ["PATH"]]), DRIFTLESS_IS_BUILT="1")
+
+
+def cargo(verb: str, *words: str) -> list[str]:
+    """A command of cargo on the test build. Any other settings would compile the largest crates again."""
+    settings = ["CARGO_INCREMENTAL=0", f"RUSTC_WORKSPACE_WRAPPER={ROOT / 'tests/rustc-wrapper'}"]
+    return ["env", *settings, "cargo", verb, *(WORKSPACE if verb == "clippy" else TEST_BUILD), *words]
+
+
+def released_source(commit: str) -> Path:
+    """A folder with the files of a commit."""
+    folder = TARGET / "released" / commit / "source"
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    # With the commit's own file times, cargo could take what it has built from later files for up to date.
+    subprocess.run(["tar", "-xmf", "-"], input=archive, cwd=folder, check=True)
+    return folder
+
+
+def released_program(commit: str = RELEASES[-1]) -> Path:
+    """The `driftless` of a commit. It is built once, beginning with the dependencies of today's release build."""
+    program = TARGET / "released" / commit / "driftless"
+    if not program.exists():
+        source = released_source(commit)
+        shutil.copytree(TARGET / "release", source / "target/release", ignore=shutil.ignore_patterns("*driftless*"))
+        subprocess.run([*RELEASE_BUILD, "--bin=driftless", "--target-dir=target"], cwd=source, check=True)
+        (source / "target/release/driftless").rename(program)
+        shutil.rmtree(source)
+    return program
