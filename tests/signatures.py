@@ -1,4 +1,4 @@
-"""Compares the library crates' public signatures with those of a released commit: signatures.py COMMIT FOLDER.
+"""Compares the library crates' public signatures with those of a released commit: signatures.py COMMIT.
 
 It reads rustdoc's JSON, and names a type by a public path that both versions have. So items may move between modules
 and crates as long as their old paths are re-exported, which tools that compare where items are defined would report.
@@ -6,12 +6,14 @@ and crates as long as their old paths are re-exported, which tools that compare 
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from builds import released_source
 from needs import ROOT, TARGET
 
 Json = dict[str, Any]
@@ -122,33 +124,41 @@ def differences(old: Api, new: Api) -> list[str]:
     return found
 
 
-def document(checkout: Path, target: Path) -> Api:
+def document(checkout: Path) -> Api:
+    # All versions share the compiled dependencies. Cargo would confuse their own crates if they have the same version
+    # number, unless the path of the compiler's wrapper differs.
+    wrapper = checkout / "target/plain-rustc"
+    wrapper.parent.mkdir(exist_ok=True)
+    wrapper.write_text('#!/bin/sh\nexec "$@"\n')
+    wrapper.chmod(0o755)
     # Only rustdoc gets the variable that allows its JSON, since it would make cargo rebuild the dependencies.
-    rustdoc, options = target / "rustdoc-json", "-Z unstable-options --output-format json --document-hidden-items"
-    target.mkdir(parents=True, exist_ok=True)
+    rustdoc, options = TARGET / "rustdoc-json", "-Z unstable-options --output-format json --document-hidden-items"
+    TARGET.mkdir(parents=True, exist_ok=True)
     rustdoc.write_text(f'#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc {options} --cap-lints allow "$@"\n')
     rustdoc.chmod(0o755)
-    for stale in target.glob("doc/*.json"):
+    for stale in TARGET.glob("doc/*.json"):
         stale.unlink()
     # Without its pages in HTML, cargo never takes a crate's documentation for up to date.
-    for page in target.glob("doc/*/index.html"):
+    for page in TARGET.glob("doc/*/index.html"):
         page.unlink()
-    command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--target-dir", str(target)]
-    subprocess.run(command, cwd=checkout, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=True)
-    files = (file for file in target.glob("doc/*.json") if file.stem != "driftless_tests")
+    command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--target-dir", str(TARGET)]
+    tools = {"RUSTDOC": str(rustdoc), "RUSTC_WORKSPACE_WRAPPER": str(wrapper), "CARGO_INCREMENTAL": "0"}
+    subprocess.run(command, cwd=checkout, env=os.environ | tools, check=True)
+    files = (file for file in TARGET.glob("doc/*.json") if file.stem != "driftless_tests")
     return Api({file.stem: json.loads(file.read_text()) for file in files})
 
 
-def main() -> None:
-    commit, folder = sys.argv[1], Path(sys.argv[2])
-    folder.mkdir(exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-    subprocess.run(["tar", "-xf", "-"], input=archive, cwd=folder, check=True)
-    # The two versions share the compiled dependencies. Their own crates differ in their version numbers.
-    old, new = document(folder, TARGET), document(ROOT, TARGET)
-    if not old.public:
+def released_api(commit: str) -> Api:
+    source = released_source(commit)
+    api = document(source)
+    shutil.rmtree(source)
+    if not api.public:
         sys.exit("rustdoc described no public item")
-    sys.exit("\n".join(differences(old, new)) or 0)
+    return api
+
+
+def main() -> None:
+    sys.exit("\n".join(differences(released_api(sys.argv[1]), document(ROOT))) or 0)
 
 
 if __name__ == "__main__":

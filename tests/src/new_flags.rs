@@ -407,6 +407,12 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
             "0f6262486981ee3738e331f46346e6d751b3f02eae3c9226b1d5bc826e6732ba",
             3.216_597_35,
         ),
+        (
+            "rules-7-rollback",
+            "--stop-at 12000 --tokens 12000",
+            "a429d90b4c176fe6be90d52292118a14bb577a67a5e2f4341627462658c3d38d",
+            5.190_055_79,
+        ),
     ] {
         let (inputs, old) = (Inputs::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name));
         assert!(
