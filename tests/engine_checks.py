@@ -6,24 +6,28 @@ import re
 import subprocess
 from pathlib import Path
 
-from long_checks import Failures, download_smollm2, install, results, run, within
+from builds import cargo
+from findings import Findings, results, run, within
+from long_checks import download_smollm2, install
 from needs import ROOT
 
 VALIDATION_LAYER = "/usr/share/vulkan/explicit_layer.d/VkLayer_khronos_validation.json"
 
 
+def build_unit_tests() -> None:
+    subprocess.run(cargo("test", "--lib", "--no-run"), cwd=ROOT, check=True)
+
+
 def unit_tests(filters: str, environment: dict[str, str]) -> str:
     """The output of unit tests, including ignored ones. They must pass."""
-    tests = (
-        f"cargo test --workspace --features driftless-sim/mutants --lib -- --include-ignored --show-output {filters}"
-    )
-    done = subprocess.run(tests.split(), cwd=ROOT, env=os.environ | environment, stdout=subprocess.PIPE, text=True)
+    tests = cargo("test", "--lib", "--", "--include-ignored", "--show-output", *filters.split())
+    done = subprocess.run(tests, cwd=ROOT, env=os.environ | environment, stdout=subprocess.PIPE, text=True)
     print(done.stdout)
     done.check_returncode()
     return done.stdout
 
 
-def gpu() -> Failures:
+def gpu() -> Findings:
     """A test passes in spite of the validation layer's errors, so they are counted in its output."""
     settings = Path("vk_layer_settings.txt").resolve()
     lines = ("debug_action = VK_DBG_LAYER_ACTION_LOG_MSG", "report_flags = error,info")
@@ -37,47 +41,63 @@ def gpu() -> Failures:
         yield "the validation layer was not loaded"
 
 
-def gpu_self_test() -> Failures:
+def gpu_self_test() -> Findings:
     """Debian's software renderer has no cooperative matrices, and conda-forge's does."""
     yield from run("micromamba create --quiet --yes --prefix ./mesa --channel conda-forge mesa-lavapipe>=26.2")
     driver = next(Path("mesa/share/vulkan/icd.d").resolve().glob("lvp_icd*"))
     unit_tests("gpu::matmul cooperative_matrices_end_at every_fault", {"VK_DRIVER_FILES": str(driver)})
 
 
-def gpu_compilers() -> Failures:
+def gpu_compilers() -> Findings:
     unit_tests("gpu::spirv", {"SPIRV_FOLDER": os.getcwd()})
     yield from run("python3", ROOT / "tests/gpu_compilers.py", *sorted(Path().glob("*.spv")))
 
 
-def against_pytorch() -> Failures:
+def against_pytorch() -> Findings:
     download_smollm2()
-    yield from run("python3", ROOT / "python/benchmarks/engines.py", "model", "--at-least=1")
+    yield from run(
+        "python3",
+        ROOT / "python/benchmarks/engines.py",
+        "model",
+        "--at-least=1",
+        figures=[r"^--(?:model=)?(\S+): {ratio} times PyTorch, {speed} against"],
+    )
 
 
-def blocking() -> Failures:
+def exchanges(engine: str) -> Findings:
     install()
-    subprocess.run(["git", "clone", "--quiet", ROOT, "earlier"], check=True)
-    for command in ("git checkout --quiet e85b8a00", "cargo build --release --target-dir target"):
-        subprocess.run(command.split(), cwd="earlier", check=True)
-    yield from run("python3", ROOT / "python/benchmarks/blocking.py", f"--earlier={Path('earlier').resolve()}")
+    figures = ["{blocked} s blocked, {cpu} s of CPU time, {memory} GB"]
+    yield from run("python3", ROOT / "python/benchmarks/blocking.py", f"--engine={engine}", figures=figures)
 
 
-def script_peers() -> Failures:
+def script_peers(check: str) -> Findings:
     install()
-    os.environ["PYTHONPATH"] = os.pathsep.join(str(ROOT / folder) for folder in ("python", "python/examples"))
-    # With three seeds, the CNN's share of DDP has a standard error of about ten points.
-    for check in ("worth --task=transformer", "worth --task=cnn --seeds=9", "stability --jobs=3"):
-        yield from run("python3", ROOT / "python/benchmarks/scaling.py", *check.split())
+    figures = ["DDP reaches .* is worth {ddp}", "are worth {peers}, which is {percent}%"]
+    yield from run("python3", ROOT / "python/benchmarks/scaling.py", *check.split(), figures=figures)
 
 
-def quantized_memory() -> Failures:
+def torchft() -> Findings:
+    folder = ROOT / "python/benchmarks/comparison"
+    install(f"--constraint={folder / 'requirements.txt'}", "torchft")
+    tuned = 'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}'
+    figures = [r"^\| (\w+) .* \| {megabytes} \| {seconds} \| {loss} \|$"]
+    yield from run("python3", folder / "run.py", "driftless {}", tuned, figures=figures)
+
+
+def quantized_loss() -> Findings:
+    download_smollm2()
+    script, text = ROOT / "python/benchmarks/quantized.py", ROOT / "compute/data/tinyshakespeare.txt"
+    yield from run("python3", script, "model", text, figures=["^(.+): {loss} nats"])
+
+
+def quantized_memory() -> Findings:
     download_smollm2()
     install("bitsandbytes==0.51.0")
-    os.environ["PYTHONPATH"] = str(ROOT / "python")
-    yield from run("python3", ROOT / "python/benchmarks/quantized_memory.py", "model")
+    figures = ["PEFT {peft} GB; Driftless {script} GB and {node} GB for its node: {ratio} times"]
+    yield from run("python3", ROOT / "python/benchmarks/quantized_memory.py", "model", figures=figures)
 
 
-def threads() -> Failures:
+def threads() -> Findings:
     output = unit_tests("speedups_are --test-threads=1", {})
     for model in ("gpt:tiny", "gpt:small"):
         (measured,) = re.findall(rf"{model} is (\S+) times", output)
@@ -86,12 +106,12 @@ def threads() -> Failures:
     yield from within("predicted speedup of gpt:small on 16 cores", float(predicted), 10, 16)
 
 
-def bf16() -> Failures:
+def bf16() -> Findings:
     (losses,) = re.findall(r"is (\S+) in f32, and (\S+) in bf16", unit_tests("bf16_ends_at", {}))
     yield from within("difference of the losses", float(losses[1]) - float(losses[0]), -0.01, 0.01)
 
 
-def gpu_lora() -> Failures:
+def gpu_lora() -> Findings:
     """One block of SmolLM2-135M with a small vocabulary, since the whole model would take hours."""
     install()
     sizes = "vocab_size=256, hidden_size=576, intermediate_size=1536, num_attention_heads=9, num_key_value_heads=3"

@@ -61,9 +61,8 @@ def script_settings() -> str:
         Path(folder, "w").write_bytes(struct.pack("<Q", len(header)) + header + bytes(16384))
         new = f"driftless new x --dir=d --tensors=w --dataset-size={BATCH * STEPS} --batch={BATCH} --epochs=1"
         manifest = output_of(f"{new} --print-manifest", folder)
-    tables = re.findall(
-        r"^\[((?:method\.|extensions\.(?:outer_gain|full_work|timed_rounds))[^[]*)", manifest, re.MULTILINE
-    )
+    # The excluded extensions name the creator, or need it.
+    tables = re.findall(r"^\[((?:method\.|extensions\.(?!owner|recovery))[^[]*)", manifest, re.MULTILINE)
     # PyTorch initializes a layer of this width at about this scale.
     optimizer = "[session]\ninit_scale = 0.15\n[session.training]\noptimizer = 'adamw'\nlearning_rate = 0.01\n"
     return GPT + optimizer + "".join(f"[session.{table}" for table in tables)

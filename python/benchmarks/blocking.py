@@ -1,5 +1,5 @@
-"""Measures what exchanges cost at about 124 million parameters, beside an earlier release: the time for which they
-block the training thread, the node's CPU time, and its peak memory. It needs Linux, and about 5 GB of memory.
+"""Measures what exchanges cost at about 124 million parameters: the time for which they block the training thread,
+the node's CPU time, and its peak memory. It needs Linux, and about 5 GB of memory.
 
 A lone peer trains with TernLoCo. A script's steps sleep, and whatever else its loop takes is blocked time. The built-in
 engine steps on threads of its own, so its blocked time is the CPU time of the thread that waits for them.
@@ -12,7 +12,6 @@ import os
 import re
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Generator, Iterator
@@ -22,8 +21,6 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
 ROUNDS, PERIOD, STEP_SECONDS = 5, 100, 0.1
-# The most that the blocked time, the CPU time and the memory may be, relative to the earlier release's.
-BOUNDS = (0.2, 0.5, 1.1)
 
 
 class Cost(NamedTuple):
@@ -103,37 +100,17 @@ def script(folder: str, codec: str) -> Generator[Cost, None, None]:
                 yield cost_so_far(peer._member.node._process.pid)._replace(blocked=blocked)
 
 
-def measure(engine: str, codec: str, checkout: Path, program: Path) -> Cost:
-    """Each release runs in a process of its own, with its own package."""
-    paths = {"PATH": f"{program.absolute()}{os.pathsep}{os.environ['PATH']}", "PYTHONPATH": str(checkout / "python")}
-    words = [sys.executable, __file__, "--engine", engine, "--codec", codec]
-    return Cost(*json.loads(subprocess.check_output(words, env={**os.environ, **paths, "OMP_NUM_THREADS": "1"})))
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--earlier", type=Path, metavar="CHECKOUT", help="a release with a build in target/release")
-    parser.add_argument("--engine", choices=["built-in", "script"], help="without --earlier, measure only this release")
+    parser.add_argument("--engine", choices=["built-in", "script"], default="built-in")
     parser.add_argument("--codec", default="ternary-116")
     args = parser.parse_args()
-    if args.earlier is None:
-        with tempfile.TemporaryDirectory() as folder:
-            totals = (script if args.engine == "script" else built_in)(folder, args.codec)
-            print(json.dumps(per_round(totals)))
-            totals.close()
-        return
-    missed = []
-    for engine in [args.engine] if args.engine else ["built-in", "script"]:
-        then, now = (measure(engine, args.codec, one, one / "target/release") for one in (args.earlier, ROOT))
-        for name, before, after, bound in zip(Cost._fields, then, now, BOUNDS, strict=True):
-            scale, unit = (1e9, "GB") if name == "memory" else (1, "s a round")
-            print(
-                f"{engine}, {name}: {before / scale:.2f} -> {after / scale:.2f} {unit}, {after / before:.2f} times",
-                flush=True,
-            )
-            missed += [f"{engine}'s {name}"] * (after > bound * before)
-    if missed:
-        raise SystemExit(f"above their bounds: {', '.join(missed)}")
+    os.environ["OMP_NUM_THREADS"] = "1"
+    with tempfile.TemporaryDirectory() as folder:
+        totals = (script if args.engine == "script" else built_in)(folder, args.codec)
+        blocked, cpu, memory = per_round(totals)
+        totals.close()
+    print(f"a round: {blocked:.2f} s blocked, {cpu:.2f} s of CPU time, {memory / 1e9:.2f} GB at the peak")
 
 
 if __name__ == "__main__":

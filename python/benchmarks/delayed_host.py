@@ -5,9 +5,11 @@ import ctypes
 import fcntl
 import os
 import queue
+import signal
 import socket
 import struct
 import subprocess
+import sys
 import threading
 import time
 
@@ -43,3 +45,16 @@ def become_host(folder: str, number: int, seconds: float) -> str:
     for job in (send, receive, deliver):
         threading.Thread(target=job, daemon=True).start()
     return address
+
+
+def main() -> None:
+    """Runs a program on such a host: delayed_host.py FOLDER NUMBER SECONDS COMMAND..."""
+    folder, number, seconds, *command = sys.argv[1:]
+    become_host(folder, int(number), float(seconds))
+    program = subprocess.Popen(command)
+    signal.signal(signal.SIGTERM, lambda *_: program.terminate())
+    sys.exit(program.wait())
+
+
+if __name__ == "__main__":
+    main()

@@ -13,16 +13,20 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     (
         "**{peers} peers at {speed} tokens a second reach the loss of the example below {worth} times as fast as one machine",
         BENCHMARKS,
-        &["**At a real speed**, {peers} processes", "Their steps trained {speed} tokens a second", "s, and are worth {worth}. "],
+        &["| Real processes | {speed} | home | {peers} | {worth} |"],
     ),
-    ("negligible latency, {peers} peers are worth {worth} (", BENCHMARKS, &["| | {peers} | {worth} | "]),
+    (
+        "Simulated at {speed} tokens a second, {peers} peers are worth {worth} machines",
+        BENCHMARKS,
+        &["| Simulation | {speed} | home | {peers} | {worth} |"],
+    ),
     ("a small GPT with {peers} local processes", "reference/commands.md", &["peer processes; the first 16 vote [default: {peers};"]),
     ("The first build takes {least} to {most} CPU minutes", BENCHMARKS, &["`cargo build --release` | {least} to {most} CPU minutes"]),
     (
-        "Machines that {few}, {some} and {many} simulated peers are worth on the scale model, with the GPT of {size} parameters that the \
-         defaults are tuned on | {of_few}, {of_some} and {of_many} | 1, with",
+        "Machines that {few}, {some} and {many} simulated peers are worth on a scale model of long runs, where latency is negligible. The defaults \
+         are tuned on its GPT of {size} parameters. | {of_few}, {of_some} and {of_many} | 1, with",
         BENCHMARKS,
-        &["The model is a GPT of {size} parameters", "| | {few} | {of_few} | ", "| | {some} | {of_some} | ", "| | {many} | {of_many} | "],
+        &["The model is a GPT of {size} parameters", "| scaled | {few} | {of_few} | ", "| scaled | {some} | {of_some} | ", "| scaled | {many} | {of_many} | "],
     ),
     (
         "Bytes per token of a {size}M-parameter GPT with {peers} peers and the preset `tern-loco`, counting each update once | {bytes}, or {ratio} times fewer | \
@@ -63,9 +67,10 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     ("consensus among up to {voters} peers", "start/how-it-works.md", &["A session has 1 to {voters} voters"]),
 ];
 
-/// A page in one line, without its code blocks.
+/// A page in one line, without its code blocks and its comments.
 fn prose(name: &str) -> String {
-    read(name).split("```").step_by(2).flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
+    let text: String = read(name).split("<!--").filter_map(|part| part.splitn(2, "-->").last()).collect();
+    text.split("```").step_by(2).flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
 
 /// The names of the pattern, with what stands in their place in `text`.

@@ -1,0 +1,117 @@
+"""The runner of `./test long`, its record, and the manual's agreement with that record."""
+
+import json
+import math
+import os
+import signal
+import subprocess
+
+import long
+import long_record as record
+import pytest
+from findings import Figure, figures_and_failures, run, within
+from long_needs import REMEDIES
+from long_parts import PARTS, QUICK_PARTS, Part
+from manual_figures import claims, claims_in, contradictions
+from readme_worth import tokens_alone
+
+
+def result(date="2027-01-01", minutes=1, failures=()):
+    return record.Result("0123abcd", date, minutes, {"loss": 1.5}, list(failures))
+
+
+def test_the_manual_has_the_recorded_figures():
+    made = claims()
+    assert len(made) > 100 and {claim.part for claim in made} <= {*PARTS, *QUICK_PARTS}
+    passed = {name: one.figures for name, one in record.read().items() if not one.failures}
+    assert [text for name, figures in passed.items() for text in contradictions(made, name, figures)] == []
+
+
+@pytest.mark.parametrize("name", QUICK_PARTS)
+def test_a_quick_part_passes_and_agrees_with_the_manual(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    figures, failures = figures_and_failures(QUICK_PARTS[name].check())
+    assert [*failures, *contradictions(claims(), name, figures)] == []
+
+
+def test_the_record_lists_every_part_once_and_every_need_has_a_remedy():
+    listed = [json.loads(line)["part"] for line in record.RECORD.read_text().splitlines()]
+    assert listed == list(PARTS), "run any part of `./test long`, which updates the record"
+    assert {need for part in PARTS.values() for need in part.needs.split()} == set(REMEDIES)
+
+
+@pytest.mark.parametrize(
+    ("text", "agrees"),
+    [
+        ("2,133<!-- a/b: rounds -->", True),
+        ("1,758<!-- a/b: rounds -->", False),
+        ("2,134<!-- a/b: rounds -->", False),
+        ("2,133.0<!-- a/b: rounds -->", False),
+        ("2,100%<!-- a/b: rounds ±34 -->", True),
+        ("2,100%<!-- a/b: rounds ±33 -->", False),
+        ("2,133<!-- a/b: runds -->", False),
+        ("1<!-- a/b: loss ±9 -->", False),
+    ],
+)
+def test_a_figure_must_be_the_rounded_measurement(text, agrees):
+    (claim,) = claims_in("page", f"| 8 | {text} |")
+    assert any(contradictions([claim], "a/b", {"rounds": 2133.4, "loss": math.nan})) != agrees
+
+
+def test_failed_parts_come_first_and_then_the_oldest():
+    results = {"new": result("2027-03-01"), "old": result("2027-02-01"), "bad": result("2027-04-01", failures=["no"])}
+    order = record.most_urgent_first(["new", "old", "a/1", "a/2", "b", "bad"], results)
+    assert order == ["bad", "a/1", "b", "a/2", "old", "new"]
+
+
+def test_the_record_keeps_only_the_latest_results_of_existing_parts(tmp_path):
+    file = tmp_path / "record"
+    record.write(["a", "gone"], {"a": result(failures=["no"]), "gone": result()}, file)
+    record.write(["a", "b"], record.read(file) | {"a": result("2027-02-01")}, file)
+    assert record.read(file) == {"a": result("2027-02-01")}
+    assert [json.loads(line)["result"] for line in file.read_text().splitlines()] == ["passed", "not run"]
+
+
+def test_every_kind_of_failure_is_recorded_and_later_parts_still_run(tmp_path):
+    parts = {
+        "misses": Part("", lambda: within("loss", 3, 0, 2)),
+        "exits": Part("", lambda: run("false")),
+        "raises": Part("", lambda: 1 / 0),
+        "dies": Part("", lambda: os._exit(1)),
+        "hangs": Part("", signal.pause, minutes=0.001),
+        "does-not-build": Part("", list, build=lambda: {}["key"]),
+        "too-long": Part("", list),
+        "passes": Part("", lambda: run("echo up: 9.5 of 10.", figures=[r"(\w+): {our_rate} of {cap}"])),
+    }
+    found = dict(long.run_parts(parts, {"too-long": result(minutes=11)}, tmp_path, "0123abcd", 10))
+    assert {name: (one.figures, one.failures) for name, one in found.items()} == {
+        "misses": ({"loss": 3}, ["loss: 3, expected 0 to 2"]),
+        "exits": ({}, ["false: exit code 1"]),
+        "raises": ({}, ["ZeroDivisionError: division by zero"]),
+        "dies": ({}, ["its process died"]),
+        "hangs": ({}, ["it timed out after 0.0015 minutes"]),
+        "does-not-build": ({}, ["KeyError: 'key'"]),
+        "passes": ({"up our rate": 9.5, "up cap": 10}, []),
+    }
+
+
+def test_a_part_that_the_time_limit_stops_has_no_result(tmp_path):
+    assert (
+        list(long.run_parts({"hangs": Part("", signal.pause), "next": Part("", list)}, {}, tmp_path, "", 0.002)) == []
+    )
+
+
+def test_a_part_leaves_no_process_behind(tmp_path):
+    reader, writer = os.pipe()
+
+    def check():
+        yield Figure("pid", subprocess.Popen(["sh", "-c", "sleep 100; echo alive"], stdout=writer).pid)
+
+    assert long.run_part(Part("", check), tmp_path, "", math.inf).figures
+    os.close(writer)
+    with open(reader) as output:
+        assert output.read() == ""
+
+
+def test_the_single_machine_is_interpolated_in_the_logarithm_of_its_tokens():
+    assert [tokens_alone(loss, [1.6, 1.5]) for loss in (1.6, 1.55, 1.5)] == pytest.approx([2e6, 6e12**0.5, 3e6])

@@ -1,0 +1,60 @@
+"""What a long check yields, and the ways in which it gets that from a program."""
+
+import json
+import re
+import shlex
+import subprocess
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+
+class Figure(NamedTuple):
+    name: str
+    value: float
+
+
+# A check yields what it has measured, and a description of each of its failures.
+Findings = Iterator[Figure | str]
+
+
+def figures_and_failures(findings: Iterable[Figure | str]) -> tuple[dict[str, float], list[str]]:
+    found = list(findings)
+    figures = {one.name: float(f"{one.value:.6g}") for one in found if isinstance(one, Figure)}
+    return figures, [one for one in found if isinstance(one, str)]
+
+
+def within(name: str, value: float, least: float, most: float) -> Findings:
+    line = f"{name}: {value:.4g}, expected {least:.4g} to {most:.4g}"
+    print(line, flush=True)
+    yield Figure(name, value)
+    if not least <= value <= most:
+        yield line
+
+
+def figures_in(line: str, pattern: str) -> Iterator[Figure]:
+    """The number at each `{name}` of a regular expression. The text of its own groups goes before that name."""
+    if match := re.search(re.sub(r"\{([a-z_]+)\}", r"(?P<\1>[-+]?\\d+(?:\\.\\d+)?)", pattern), line):
+        row = [text for at, text in enumerate(match.groups(), 1) if at not in match.re.groupindex.values()]
+        for name, value in match.groupdict().items():
+            yield Figure(" ".join([*row, *name.split("_")]), float(value))
+
+
+def run(words: str, *more: str | Path, folder: Path | None = None, figures: Iterable[str] = ()) -> Findings:
+    """Runs a program that checks its own bounds, and reads its output with the patterns in `figures`."""
+    command = [*words.split(), *map(str, more)]
+    print("$", shlex.join(command), flush=True)
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, errors="replace") as program:
+        for line in program.stdout or ():
+            print(line, end="", flush=True)
+            for pattern in figures:
+                yield from figures_in(line, pattern)
+    if program.returncode:
+        yield f"{shlex.join(command)}: exit code {program.returncode}"
+
+
+def results(words: str, *more: str | Path) -> list[Any]:
+    """The JSON lines of a program, which must succeed."""
+    command = [*words.split(), *map(str, more), "--json"]
+    print("$", shlex.join(command), flush=True)
+    return [json.loads(line) for line in subprocess.check_output(command).splitlines()]

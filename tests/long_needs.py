@@ -1,0 +1,40 @@
+"""What parts of `./test long` need from the machine, and how to provide it."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from engine_checks import VALIDATION_LAYER
+from long_checks import DICTIONARY, HEART_DISEASE, PYTHON_MANUAL
+from needs import ROOT
+
+REMEDIES = {
+    "root": "network namespaces are created with root's privileges",
+    "ip": "for example: apt-get install iproute2",
+    "tc": "for example: apt-get install iproute2",
+    "nft": "for example: apt-get install nftables",
+    "/dev/net/tun": "for example: modprobe tun",
+    "micromamba": "see https://mamba.readthedocs.io",
+    "apt-get": "the compilers are unpacked from Debian's packages",
+    "uv": "pip install uv",
+    "objdump": "for example: apt-get install binutils",
+    "cargo-deny": "cargo install --locked cargo-deny",
+    "npm": "install Node.js 20 or later",
+    "node": "install Node.js 20 or later",
+    "chromium": "for example: apt-get install chromium",
+    "promtool": "for example: apt-get install prometheus",
+    VALIDATION_LAYER: "for example: apt-get install vulkan-validationlayers",
+    DICTIONARY: "for example: apt-get install dict-gcide",
+    PYTHON_MANUAL: "for example: apt-get install python3.11-doc",
+    HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
+}
+
+
+def is_met(need: str) -> bool:
+    if need == "root":
+        # In a container, root may lack this privilege.
+        return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
+    if need == HEART_DISEASE:
+        return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
+    return Path(need).exists() if need.startswith("/") else shutil.which(need) is not None

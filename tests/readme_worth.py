@@ -1,0 +1,71 @@
+"""Measures the README's headline: what four real nodes on home links are worth in its example session."""
+
+import math
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import long_record
+import tomllib
+from findings import Figure, Findings, results, within
+from needs import ROOT
+from real_sessions import LOCAL, TEXT, Node, finish
+
+NEW = "new plays --data=text.txt --seed=1"
+# Two cores can give four nodes this many tokens a second each.
+SPEED = 2000
+ONE_WAY_SECONDS, LATE_SECONDS = 0.05, 10
+# The single machine tries these batch sizes, in runs of these lengths. The crowd's loss should lie between theirs.
+BATCHES, TOKENS = (16, 32), (2_000_000, 3_000_000)
+
+
+def final_loss(node: Node) -> float:
+    return float(results(f"driftless --dir={node.name} eval plays")[-1]["loss"])
+
+
+def alone(batch: int) -> Findings:
+    def train(tokens: int) -> Figure:
+        node = Node(f"{tokens}", ["driftless"], f"{NEW} {LOCAL} --peers=1 --batch={batch} --tokens={tokens}")
+        node.last_block()
+        node.stop()
+        return Figure(f"loss after {tokens}", final_loss(node))
+
+    shutil.copy(TEXT, "text.txt")
+    yield from ThreadPoolExecutor().map(train, TOKENS)
+
+
+def tokens_alone(loss: float, losses: list[float]) -> float:
+    """The loss is nearly linear in the logarithm of the tokens."""
+    return TOKENS[0] * math.pow(TOKENS[1] / TOKENS[0], (losses[0] - loss) / (losses[0] - losses[1]))
+
+
+def crowd() -> Findings:
+    """The single machine has the recorded losses, and is charged only for its tokens, at any batch size."""
+    singles = [long_record.read().get(f"readme/alone-{batch}") for batch in BATCHES]
+    curves = [list(single.figures.values()) for single in singles if single and not single.failures]
+    if len(curves) < len(BATCHES):
+        yield "the single machine has not been measured: run `./test long readme`"
+        return
+    shutil.copy(TEXT, "text.txt")
+    manifest = tomllib.loads(subprocess.check_output(f"driftless --dir=0 {NEW} --print-manifest".split(), text=True))
+    step = manifest["training"]["batch"] * manifest["model"]["gpt"]["context"]
+
+    def start(number: int, words: str) -> Node:
+        host = [sys.executable, str(ROOT / "python/benchmarks/delayed_host.py"), ".", f"{number}", f"{ONE_WAY_SECONDS}"]
+        home = f"--up=20Mbit --down=100Mbit --least-step={step * 10**6 // SPEED}"
+        return Node(f"{number}", [*host, "driftless"], f"{words} {home}")
+
+    creator = start(0, NEW)
+    created = creator.until("founded")
+    time.sleep(LATE_SECONDS)
+    nodes = [creator, *(start(number, f"join {created['invitation']} --yes") for number in (1, 2, 3))]
+    yield from finish(nodes)
+    speed = step * statistics.median(one["steps_per_second"] for node in nodes for one in node.all("trained"))
+    yield from within("tokens a second", speed, 0.95 * SPEED, 1.01 * SPEED)
+    loss, seconds = final_loss(creator), creator.all("block")[-1]["at"] - created["at"]
+    tokens = min(tokens_alone(loss, curve) for curve in curves)
+    yield from within("tokens of one machine", tokens, 0.9 * TOKENS[0], 1.1 * TOKENS[1])
+    yield from (Figure("loss", loss), Figure("seconds", seconds), Figure("worth", tokens / SPEED / seconds))
