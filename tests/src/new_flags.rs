@@ -427,10 +427,17 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
         let evaluated = inputs.run("D", "eval old --json").object();
         assert_eq!(evaluated["digest"], digest);
         assert!((evaluated["loss"].as_f64().unwrap() - loss).abs() < 1e-6, "{evaluated}");
-        let declined = inputs.print(&format!("--from old {end} --no-recovery")).done();
-        assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
+        let is_older_than_recovery = name != "rules-7-rollback";
+        if is_older_than_recovery {
+            let declined = inputs.print(&format!("--from old {end} --no-recovery")).done();
+            assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
+        } else {
+            let best = "a622346d853bbb3471b74ad0b8ce176f50fefcd3363e71cb6b588558934e3d54";
+            assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], best);
+        }
         let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
-        assert!(next.code == Some(0) && next.stderr.contains("0.3.0 or later"), "{next:?}");
+        let names_release = next.stderr.contains("0.3.0 or later");
+        assert_eq!((next.code, names_release), (Some(0), is_older_than_recovery), "{next:?}");
         assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);
     }
 }
