@@ -48,10 +48,16 @@ def billion(peers: int, minutes: int, share: float, rounds: int, *values: str) -
     return Part(about, partial(checks.billion, peers, minutes, share, rounds, *values))
 
 
+def chaos(options: str) -> Part:
+    about = "The relative goodput is at least 97%, 91% and 75%, with a failure every 60, 15 and 5 minutes."
+    return Part(about, table(f"chaos {options}", r"^ +\d+ +(\d+ min) .* {synchronous}% +{goodput}%$"))
+
+
 # These take under ten seconds, so `./test` runs them and compares their figures with the manual.
 QUICK_PARTS = {
     "planner": Part("The planner's traffic for four peers and its memory for 8B are as measured.", checks.planner),
     "billion-8": billion(8, 60, 0.985, 1700),
+    "chaos/8": chaos("--peers=8"),
 }
 
 PROMISES = {
@@ -88,17 +94,8 @@ SIMULATIONS = {
         checks.billion_with_fast_links,
     ),
     "billion-256": billion(256, 7, 0.935, 190),
-    **{
-        f"chaos/{name}": Part(
-            "The relative goodput is at least 97%, 91% and 75%, with a failure every 60, 15 and 5 minutes.",
-            table(f"chaos --peers={options}", r"^ +\d+ +(\d+ min) .* {synchronous}% +{goodput}%$"),
-        )
-        for name, options in {
-            "8": "8",
-            "64": "64",
-            **{f"256-{it}": f"256 --minutes={it}" for it in (60, 15, 5)},
-        }.items()
-    },
+    "chaos/64": chaos("--peers=64"),
+    **{f"chaos/256-{minutes}": chaos(f"--peers=256 --minutes={minutes}") for minutes in (60, 15, 5)},
     "slow-links": Part("Four methods reach their published losses on ADSL.", checks.slow_links),
     "encoded-mean": Part(
         "No loss is more than 0.03 above the expected one, nor an encoded mean's above the exact mean's.",

@@ -23,8 +23,10 @@ def result(date="2027-01-01", minutes=1, failures=()):
 def test_the_manual_has_the_recorded_figures():
     made = claims()
     assert len(made) > 100 and {claim.part for claim in made} <= {*PARTS, *QUICK_PARTS}
-    passed = {name: one.figures for name, one in record.read().items() if not one.failures}
-    assert [text for name, figures in passed.items() for text in contradictions(made, name, figures)] == []
+    for name, one in record.read().items():
+        # A part that failed may have ended before it had measured everything.
+        measured = [claim for claim in made if claim.figure in one.figures or not one.failures]
+        assert list(contradictions(measured, name, one.figures)) == []
 
 
 @pytest.mark.parametrize("name", QUICK_PARTS)
