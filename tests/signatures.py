@@ -124,7 +124,7 @@ def differences(old: Api, new: Api) -> list[str]:
     return found
 
 
-def document(checkout: Path) -> Api:
+def document(checkout: Path, target: Path) -> Api:
     # All versions share the compiled dependencies. Cargo would confuse their own crates if they have the same version
     # number, unless the path of the compiler's wrapper differs.
     wrapper = checkout / "target/plain-rustc"
@@ -132,25 +132,25 @@ def document(checkout: Path) -> Api:
     wrapper.write_text('#!/bin/sh\nexec "$@"\n')
     wrapper.chmod(0o755)
     # Only rustdoc gets the variable that allows its JSON, since it would make cargo rebuild the dependencies.
-    rustdoc, options = TARGET / "rustdoc-json", "-Z unstable-options --output-format json --document-hidden-items"
-    TARGET.mkdir(parents=True, exist_ok=True)
+    rustdoc, options = target / "rustdoc-json", "-Z unstable-options --output-format json --document-hidden-items"
+    target.mkdir(parents=True, exist_ok=True)
     rustdoc.write_text(f'#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc {options} --cap-lints allow "$@"\n')
     rustdoc.chmod(0o755)
-    for stale in TARGET.glob("doc/*.json"):
+    for stale in target.glob("doc/*.json"):
         stale.unlink()
     # Without its pages in HTML, cargo never takes a crate's documentation for up to date.
-    for page in TARGET.glob("doc/*/index.html"):
+    for page in target.glob("doc/*/index.html"):
         page.unlink()
-    command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--target-dir", str(TARGET)]
+    command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--target-dir", str(target)]
     tools = {"RUSTDOC": str(rustdoc), "RUSTC_WORKSPACE_WRAPPER": str(wrapper), "CARGO_INCREMENTAL": "0"}
     subprocess.run(command, cwd=checkout, env=os.environ | tools, check=True)
-    files = (file for file in TARGET.glob("doc/*.json") if file.stem != "driftless_tests")
+    files = (file for file in target.glob("doc/*.json") if file.stem != "driftless_tests")
     return Api({file.stem: json.loads(file.read_text()) for file in files})
 
 
 def released_api(commit: str) -> Api:
     source = released_source(commit)
-    api = document(source)
+    api = document(source, TARGET)
     shutil.rmtree(source)
     if not api.public:
         sys.exit("rustdoc described no public item")
@@ -158,7 +158,7 @@ def released_api(commit: str) -> Api:
 
 
 def main() -> None:
-    sys.exit("\n".join(differences(released_api(sys.argv[1]), document(ROOT))) or 0)
+    sys.exit("\n".join(differences(released_api(sys.argv[1]), document(ROOT, TARGET))) or 0)
 
 
 if __name__ == "__main__":
