@@ -217,11 +217,12 @@ impl<'a> Draft<'a> {
         requested.has_overheads = scenario.real_costs || scenario.forecast == Some(false);
         let name = Some(requested.method(&self.preset.model, self.is_private()));
         // This refuses invalid settings, which the planner must not see.
-        let data = self.manifest(name)?.data;
+        let Manifest { data, slowest_link, .. } = self.manifest(name)?;
         let mut draft = Manifest {
             model: self.preset.model,
             stop_at: timed.manifest.stop_at,
             data,
+            slowest_link,
             ..self.with_preset(name)?
         };
         draft.training.budget_tokens = timed.manifest.training.budget_tokens;
