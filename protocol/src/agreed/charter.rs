@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use super::block::Slot;
 use super::cache::Cache;
 use super::coordination::Coordination;
+use super::link_budget::LinkBudget;
 use super::manifest::{Admission, DataFile, Features, Held, Manifest, ManifestError, Pacing};
 use super::membership::{ControlPage, LeaseRules};
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::time::Span;
 use crate::method::masking;
 use crate::method::one_byte::Opening;
 use crate::model::Model;
@@ -30,6 +32,7 @@ pub struct Charter {
     /// What the session does under its rules.
     #[doc(hidden)]
     pub features: Features,
+    pub(crate) link_budget: Option<LinkBudget>,
     pub(crate) cache: Cache,
 }
 
@@ -38,9 +41,22 @@ impl Charter {
     pub fn new(manifest: Manifest) -> Result<Charter, ManifestError> {
         manifest.check()?;
         let layout = manifest.layout();
-        let lengths = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
+        let lengths: Vec<usize> = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
         let (session, features) = (manifest.id(), manifest.features());
-        Ok(Charter { session, manifest, layout, lengths, features, cache: Cache::default() })
+        let link_budget = LinkBudget::new(&manifest, &lengths);
+        Ok(Charter { session, manifest, layout, lengths, features, link_budget, cache: Cache::default() })
+    }
+
+    /// Paces the session for fragments with these numbers of values. The simulator's cost model trains a small stand-in for them.
+    #[doc(hidden)]
+    pub fn pace_for(&mut self, lengths: &[usize]) {
+        self.link_budget = LinkBudget::new(&self.manifest, lengths);
+    }
+
+    /// A stream's part of a time that all streams take together.
+    pub(crate) fn share_of(&self, stream: u16, round: Span) -> Span {
+        let (own, all) = (self.lengths[usize::from(stream)], self.lengths.iter().sum::<usize>().max(1));
+        Span((u128::from(round.0) * own as u128 / all as u128) as u64)
     }
 
     /// The genesis state of a session that starts from random parameters.

@@ -16,6 +16,7 @@ pub mod election;
 pub(crate) mod grant;
 pub mod invitation;
 pub mod limits;
+pub(crate) mod link_budget;
 pub mod manifest;
 pub mod membership;
 mod plan;

@@ -12,6 +12,7 @@
 //! | `deliveries.rs` | blob transfers per slot |
 //! | `control.rs` | control messages per slot |
 //! | `pace.rs` | the duration of an exchange, and compute utilization |
+//! | `timed.rs` | the steps of a round that is set by time |
 //! | `averaging.rs` | the CPU time for an encoded mean |
 //! | `path.rs` | what packet loss costs |
 //! | `memory.rs`, `disk.rs` | memory and disk use |
@@ -31,6 +32,7 @@ mod path;
 mod period;
 #[cfg(test)]
 mod tests;
+mod timed;
 
 pub use advice::{Advice, MEASURED, measured_loss, recommend};
 #[doc(hidden)]
@@ -256,8 +258,9 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
     let Peers { contributors, voters, .. } = around.peers;
     assert!((1..=contributors).contains(&voters), "there must be 1 to `contributors` voters");
     let steps = steps(manifest, around.steps_per_second);
-    let lengths = manifest.layout().fragments.into_iter().map(|fragment| fragment.len);
-    let blobs: Vec<u64> = lengths.map(|values| manifest.method.usual_bytes(values as usize)).collect();
+    let lengths: Vec<usize> =
+        manifest.layout().fragments.iter().map(|fragment| fragment.len as usize).collect();
+    let blobs: Vec<u64> = lengths.iter().map(|values| manifest.method.usual_bytes(*values)).collect();
     let selected = contributors.min(u32::from(manifest.max_contributors));
     let mean = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64;
 
@@ -288,13 +291,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
     let cycle = pace::cycle(around, &streams, &deliveries, &messages).max(once.exchange);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let steps = match manifest.features().timed_rounds {
-        Some(rounds) => {
-            let (step, end) = (1e6 / around.steps_per_second, manifest.stop_at.unwrap_or(u64::MAX) as f64);
-            let least =
-                rounds.length(Span(step as u64), Span((end / tokens / f64::from(selected) * step) as u64));
-            ((least.0 as f64 / step).round().max((cycle * around.steps_per_second).ceil()) as u32)
-                .clamp(1, 1 << 20)
-        }
+        Some(rounds) => timed::steps(manifest, around, rounds, &lengths, (once.exchange, cycle)),
         None => stretched(
             manifest,
             steps,

@@ -20,6 +20,8 @@ pub enum ExtendedMessage {
     Skip(Slot),
     /// Changes of the owner that enter one block together, or not at all.
     Changes(Vec<Signed<ChangeRequest>>),
+    /// A voter has found that this peer cannot follow at the pace of the planned link. It goes to that peer and to the owner.
+    TooSlow(PeerKey),
 }
 
 /// An input for [`Session::handle_extended`](super::Session::handle_extended).
@@ -70,6 +72,7 @@ mod tests {
         assert_eq!(skip.to_bytes(), bytes);
         assert_eq!(ExtendedMessage::from_bytes(&bytes).unwrap(), skip);
         assert_eq!(ExtendedMessage::Changes(Vec::new()).to_bytes(), [40, 1, 0]);
+        assert_eq!(ExtendedMessage::TooSlow(PeerKey([9; 32])).to_bytes(), [&[40, 2][..], &[9; 32]].concat());
         assert!(Message::from_bytes(&bytes).is_err());
         assert!(ExtendedMessage::from_bytes(&[39, 0, 1, 7]).is_err());
     }

@@ -2,6 +2,7 @@
 
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
+use crate::agreed::link_budget::{Load, SWARM_TRANSFERS};
 use crate::agreed::membership::Member;
 use crate::agreed::state::State;
 use crate::basics::identity::{Hash, PeerKey, Scope};
@@ -43,16 +44,30 @@ impl Ground<'_> {
 
     /// How many contributions a peer could send in the time that an exchange among `selected` members takes.
     pub(super) fn transfers(&self, slot: Slot, selected: usize) -> u64 {
-        /// A result reaches all peers in about this many times its transfer time.
-        const SWARM: u64 = 3;
         let values = self.charter.lengths[usize::from(slot.stream)];
         match self.charter.result_bytes(slot.stream) {
             0 => selected.saturating_sub(1) as u64,
             result => {
                 let contribution = self.charter.manifest.method.usual_bytes(values).max(1);
-                self.state.control.seats.len() as u64 + (SWARM * result).div_ceil(contribution)
+                self.state.control.seats.len() as u64 + (SWARM_TRANSFERS * result).div_ceil(contribution)
             }
         }
+    }
+
+    /// The most blocks that a peer fetches instead of a snapshot. With small updates, more than `snapshot_every` blocks are made while a
+    /// snapshot is downloaded, and a joiner would fetch one snapshot after another.
+    pub(super) fn longest_gap(&self) -> u64 {
+        let (Charter { manifest, lengths, .. }, control) = (self.charter, &self.state.control);
+        let block = match self.charter.result_bytes(0) {
+            _ if !self.charter.features.full_work => u64::MAX,
+            0 => manifest.method.usual_bytes(lengths[0]) * control.members.len() as u64,
+            result => result,
+        };
+        let blocks = match self.charter.link_budget {
+            Some(budget) => budget.rounds_per_snapshot(Load::of(control)) * lengths.len() as u64,
+            None => (4 * manifest.arrays() * lengths.iter().sum::<usize>()) as u64 / block.max(1),
+        };
+        blocks.max(manifest.snapshot_every.into())
     }
 
     /// How many times as long as usual a contribution to a slot may be: a member's first, and those of fast rounds, may have

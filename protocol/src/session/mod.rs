@@ -256,7 +256,8 @@ impl Session {
             Input::Message { message: Message::Pieces { .. }, .. } => false,
             Input::Message { from, message: Message::Head { height } } => {
                 let news = *height > self.cx.height() || self.cx.state.control.seats.contains(from);
-                news || self.cx.is_complete() || self.participation.ending.is_some()
+                let may_end_hold = self.collect.slots.held_until.is_some_and(|until| until > self.done_at);
+                news || may_end_hold || self.cx.is_complete() || self.participation.ending.is_some()
             }
             _ => true,
         }
@@ -394,6 +395,7 @@ impl Session {
             Message::Circle(statement) => follow.ciphers.circle_received(cx, statement),
             Message::Head { height } => {
                 collect.slots.came(&from);
+                collect.head_reported(now, cx, from, height);
                 let news = follow.head_received(cx, from, height);
                 participation.acknowledged(now, cx, from, height, news);
             }

@@ -118,6 +118,14 @@ impl Nominal {
         u64::try_from(scaled).unwrap_or(u64::MAX).max(1)
     }
 
+    /// The stand-in's charter, paced for the nominal model's transfers.
+    pub(crate) fn paced(&self, mut charter: Charter) -> Charter {
+        let lengths: Vec<usize> =
+            charter.lengths.iter().map(|length| self.scaled(*length as u64) as usize).collect();
+        charter.pace_for(&lengths);
+        charter
+    }
+
     /// The nominal number of values or bytes for this many of the stand-in.
     pub(crate) fn scaled(&self, count: u64) -> u64 {
         let scaled = u128::from(count) * u128::from(self.parameters) / u128::from(self.stand_in);

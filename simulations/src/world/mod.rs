@@ -138,7 +138,8 @@ impl World {
         // Sessions know the stand-in's lengths.
         let slowest_link = nominal.as_ref().map_or(link, |nominal| nominal.rate(link));
         let manifest = Manifest { genesis: genesis.digest(), slowest_link, ..charter.manifest };
-        let charter = Arc::new(Charter::new(manifest).map_err(|error| refused(&error))?);
+        let charter = Charter::new(manifest).map_err(|error| refused(&error))?;
+        let charter = Arc::new(nominal.iter().fold(charter, |charter, nominal| nominal.paced(charter)));
         if setup.peers.iter().any(|peer| peer.seat && peer.reach != Reach::Dialable) {
             return Err(SetupError(
                 "every voter must be dialable, because voters have to reach each other".into(),

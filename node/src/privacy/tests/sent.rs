@@ -101,8 +101,11 @@ fn no_extended_message_is_about_the_data_of_a_site() {
             .find_map(|zeros| ExtendedMessage::from_bytes(&[vec![40, tag], vec![0; zeros]].concat()).ok())
     };
     let all: Vec<ExtendedMessage> = (0..16).filter_map(decoded).collect();
-    let harmless =
-        [ExtendedMessage::Skip(Slot { stream: 0, ordinal: 0 }), ExtendedMessage::Changes(Vec::new())];
+    let harmless = [
+        ExtendedMessage::Skip(Slot { stream: 0, ordinal: 0 }),
+        ExtendedMessage::Changes(Vec::new()),
+        ExtendedMessage::TooSlow(Default::default()),
+    ];
     assert_eq!(all, harmless, "a message that depends on a site's data needs an entry in its audit log");
 }
 

@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::check::need;
+use super::planned_link::PlannedLink;
 use super::{Admission, FastRounds, Manifest, ManifestError, Origin, Schema};
 use crate::agreed::committee::{Committee, MAX_SEATS};
 use crate::agreed::election::FEWEST;
@@ -81,6 +82,8 @@ pub struct Extensions {
     /// Over this first share of the schedule, the outer gain grows from 1 to its value, and the factor of `tuned_for` from one
     /// over the number of members.
     pub crowd_warmup: Option<f32>,
+    /// The link that the session is planned for. Its blocks come no faster than members with this link can follow.
+    pub planned_link: Option<PlannedLink>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -149,6 +152,7 @@ impl Extensible for Extensions {
             muon_momentum,
             lookahead,
             crowd_warmup,
+            planned_link,
             #[cfg(test)]
             example,
         } = self;
@@ -179,6 +183,7 @@ impl Extensible for Extensions {
             Field { name: "muon_momentum", since: Version(0, 3, 0), value: muon_momentum },
             Field { name: "lookahead", since: Version(0, 3, 0), value: lookahead },
             Field { name: "crowd_warmup", since: Version(0, 3, 0), value: crowd_warmup },
+            Field { name: "planned_link", since: Version(0, 4, 0), value: planned_link },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -294,8 +299,10 @@ impl Manifest {
             muon_momentum,
             lookahead,
             crowd_warmup,
+            planned_link,
             ..
         } = self.extensions();
+        planned_link.map_or(Ok(()), PlannedLink::check)?;
         if let Some(seats) = seats {
             let is_elected = matches!(self.committee, Committee::Elected { .. });
             let fits = is_elected && (FEWEST..=MAX_SEATS).contains(&seats.into());

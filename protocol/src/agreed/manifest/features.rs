@@ -1,8 +1,8 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
 use super::{
-    Admission, Data, EXTENSIBLE_RULES, FastRounds, Manifest, Origin, Pacing, STRICT_RULES, TABLE_RULES,
-    TimedRounds, Weight,
+    Admission, Data, EXTENSIBLE_RULES, FastRounds, Manifest, Origin, Pacing, PlannedLink, STRICT_RULES,
+    TABLE_RULES, TimedRounds, Weight,
 };
 use crate::agreed::committee::MAX_SEATS;
 use crate::basics::identity::PeerKey;
@@ -80,6 +80,8 @@ pub struct Features {
     /// TernLoCo's contributors stay selected while they are counted, and further members only take the places of others. In an open
     /// session they take turns regardless, since a few keys could otherwise keep everybody out.
     pub reserves: bool,
+    /// Blocks come no faster than peers with this link can follow. It applies to periodic updates from a shared dataset.
+    pub planned_link: Option<PlannedLink>,
 }
 
 impl Manifest {
@@ -147,6 +149,10 @@ impl Manifest {
             fast_voters: self.extensions().fast_voters,
             fast_rounds: self.extensions().fast_rounds,
             reserves: self.extensions().reserves && self.admission != Admission::Open,
+            planned_link: self
+                .extensions()
+                .planned_link
+                .filter(|_| self.method.has_periodic_slots() && !self.data.is_private() && !self.is_masked()),
             site_weight,
             full_work,
             full_weights: full_work && !screened,

@@ -28,6 +28,7 @@ mod external;
 mod fast_rounds;
 mod features;
 mod origin;
+mod planned_link;
 mod preset;
 mod rules;
 mod schema;
@@ -58,6 +59,8 @@ pub use fast_rounds::FastRounds;
 #[doc(hidden)]
 pub use features::Features;
 pub use origin::{Accompanied, Origin, Parent};
+#[doc(hidden)]
+pub use planned_link::PlannedLink;
 pub use preset::Preset;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
 pub use schema::{Bins, Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};

@@ -14,7 +14,7 @@ const MIN_ROUNDS: u32 = 4;
 const MAX_ROUNDS: u32 = 12;
 /// All leases together grow to at most one part in this many of the schedule. Members that could finish a short session within a
 /// few exchanges then wait for them, and do not end with a model that was hardly ever averaged.
-const SCHEDULE_PARTS: u64 = 8;
+pub(crate) const SCHEDULE_PARTS: u64 = 8;
 
 /// Ends the slot `ordinal` of stream 0, which counted these `parts`.
 pub(super) fn end_round(charter: &Charter, control: &mut ControlPage, ordinal: u32, parts: &[Part]) {

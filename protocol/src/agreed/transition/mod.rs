@@ -34,6 +34,7 @@ pub(crate) use declarations::check_declaration;
 pub(crate) use federated::check_update;
 pub(crate) use invitations::may_stand;
 pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
+pub(crate) use leasing::SCHEDULE_PARTS;
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 pub(crate) use uplinks::check_uplink;

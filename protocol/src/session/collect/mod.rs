@@ -1,6 +1,7 @@
 //! Collects all members' contributions: `slots` tracks announcements and deadlines, and `blobs` fetches
 //! the data.
 
+mod backpressure;
 pub(super) mod blobs;
 pub(super) mod coordinating;
 pub mod deadlines;
@@ -14,6 +15,7 @@ mod mirrors;
 pub(super) mod priorities;
 mod scores;
 pub mod slots;
+mod slow_links;
 pub(super) mod spot_checks;
 
 use std::collections::BTreeSet;
@@ -42,6 +44,8 @@ pub(super) struct Collect {
     empty_updates: empty_updates::EmptyUpdates,
     long_updates: long_updates::LongUpdates,
     findings: Findings,
+    backpressure: backpressure::Backpressure,
+    pub slow_links: slow_links::SlowLinks,
     /// The contributions counted by the last block that closed a slot.
     counted: Vec<(Slot, Hash)>,
 }
@@ -57,6 +61,8 @@ impl Collect {
             empty_updates: Default::default(),
             long_updates: Default::default(),
             findings: Findings::default(),
+            backpressure: Default::default(),
+            slow_links: Default::default(),
             counted: Vec::new(),
         }
     }
@@ -180,5 +186,7 @@ impl Collect {
         self.masked.holdings(to);
         self.spot_checks.holdings(to);
         self.findings.holdings(to);
+        self.backpressure.holdings(to);
+        self.slow_links.holdings(to);
     }
 }

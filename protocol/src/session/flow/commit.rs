@@ -63,6 +63,7 @@ impl Session {
             None => self.contribute.applied(now, &self.cx, &block, &counted),
         }
         self.collect.keep_counted(&block);
+        self.collect.pace_after(now, &mut self.cx, &block);
         self.decide.pending.forget_stale(&mut self.cx);
         self.cancel_transfers(&block);
         report(&mut self.cx, &block, was_member);

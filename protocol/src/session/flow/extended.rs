@@ -17,6 +17,9 @@ impl Session {
                     self.decide.pending.changes.received(&self.cx, requests);
                 }
             }
+            ExtendedInput::Message(from, ExtendedMessage::TooSlow(peer)) => {
+                self.collect.slow_links.received(&mut self.cx, from, peer)
+            }
             ExtendedInput::Finished(slot, done) => self.remainder_done(now, slot, done),
             ExtendedInput::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
         }

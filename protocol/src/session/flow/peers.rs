@@ -31,6 +31,7 @@ impl Session {
         if follow.catch_up.has_greeted(&peer) {
             collect.slots.went(peer);
         }
+        collect.forget_link(cx, &peer);
         follow.catch_up.forget(&peer);
         follow.swarm.forget(&peer);
         restart.will_not_answer(&peer);

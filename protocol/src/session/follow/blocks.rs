@@ -67,7 +67,7 @@ impl Follow {
         // A kept history has no gaps, as long as others have what is in them.
         let longest = match cx.options.keep_history && !self.catch_up.are_blocks_gone(cx.height()) {
             true => u64::MAX,
-            false => longest_gap(cx),
+            false => cx.ground().longest_gap(),
         };
         if let Some(ask) = self.next_request(now, cx, longest) {
             let (height, target) = (cx.height(), self.catch_up.target());
@@ -129,19 +129,6 @@ impl Follow {
         self.beacon_turn = if turn + recipients.len() < others.len() { turn + recipients.len() } else { 0 };
         Some(voters.into_iter().chain(recipients).collect())
     }
-}
-
-/// The most blocks that a peer fetches instead of a snapshot. With small updates, more than `snapshot_every` blocks are made while a
-/// snapshot is downloaded, and a joiner would fetch one snapshot after another.
-fn longest_gap(cx: &Context) -> u64 {
-    let manifest = &cx.charter.manifest;
-    let block = match cx.charter.result_bytes(0) {
-        _ if !cx.charter.features.full_work => u64::MAX,
-        0 => manifest.method.usual_bytes(cx.charter.lengths[0]) * cx.state.control.members.len() as u64,
-        result => result,
-    };
-    let snapshot = 4 * manifest.arrays() * cx.charter.lengths.iter().sum::<usize>();
-    u64::from(manifest.snapshot_every).max(snapshot as u64 / block.max(1))
 }
 
 /// A peer that still votes on a decided height has missed its block. Ordinary votes arrive late too,

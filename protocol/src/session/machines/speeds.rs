@@ -2,12 +2,11 @@
 //! on it exactly.
 
 use crate::agreed::charter::Charter;
+use crate::agreed::link_budget::{Load, MAX_MISSED};
 use crate::agreed::membership::{ControlPage, Member};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Span;
 
-/// A member that has missed more slots in a row is gone, or too slow to matter.
-const MAX_MISSED: u16 = 2;
 /// A member that does most of the work alone gains nothing from shorter rounds, and would pay for each.
 const LONE_ROUND: Span = Span::seconds(2);
 /// Beside more members than this, a newcomer's idle time matters less than the traffic of shorter rounds.
@@ -108,12 +107,10 @@ impl Speeds {
             Some(end) => (time(end), time(end.saturating_sub(control.counted_tokens))),
             None => (Span(u64::MAX), Span(u64::MAX)),
         };
-        Some(
-            rounds
-                .length(self.awaited_step(), session)
-                .min(left)
-                .min(Span(charter.manifest.deadline.maximum.0 / 2)),
-        )
+        let wanted =
+            rounds.length(self.awaited_step(), session).min(Span(charter.manifest.deadline.maximum.0 / 2));
+        let carried = charter.link_budget.map_or(Span::ZERO, |budget| budget.least_round(Load::of(control)));
+        Some(wanted.max(carried).min(left))
     }
 
     /// The time within which every member contributes to a timed round of this length or skips it, once a speed is known.

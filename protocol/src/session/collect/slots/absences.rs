@@ -73,6 +73,11 @@ impl Slots {
         self.stragglers.is_skipped(key)
     }
 
+    /// Whether a peer caused a timeout, and has neither paused nor restarted.
+    pub(in crate::session) fn is_too_slow(&self, key: &PeerKey) -> bool {
+        self.stragglers.is_skipped(key) && !self.behind.contains(key)
+    }
+
     /// The peers that caused a timeout lately.
     pub(crate) fn stragglers(&self) -> BTreeSet<PeerKey> {
         self.stragglers.keys().copied().collect()

@@ -8,6 +8,8 @@
 use super::Ground;
 use super::{COPIES, OpenSlot, Slots};
 use crate::agreed::block::{Closing, Counted, Slot};
+use crate::agreed::link_budget::Load;
+use crate::agreed::membership::Member;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
 use crate::session::event::patience;
@@ -22,6 +24,8 @@ const INSISTENCE: Span = Span::seconds(10);
 const OBJECTION: Span = Span::seconds(10);
 /// A member whose speed is not known yet may take this many times as long for its steps as this voter.
 const UNKNOWN_SPEED: u64 = 3;
+/// A slot waits for this many exchanges on the planned link if most members are missing, or if one has just joined.
+const PLANNED_EXCHANGES: u64 = 3;
 
 /// The time that the sampled members of a slot may take if their links have the admitted bandwidth.
 #[derive(Debug, Clone)]
@@ -30,6 +34,8 @@ pub(super) struct LinkAllowance {
     steps: Vec<Option<Span>>,
     /// To fetch the others' contributions to the slot before, and to push its own.
     transfers: Span,
+    /// The shortest timeout with which members on the planned link are in time.
+    least_timeout: Span,
 }
 
 impl LinkAllowance {
@@ -48,10 +54,32 @@ impl LinkAllowance {
         let steps = |key| timed.or_else(|| steps_time(ground, ground.state.control.member(key)?.speed));
         let blob = manifest.method.usual_bytes(ground.charter.lengths[usize::from(slot.stream)]);
         let bytes = blob.saturating_mul(longest * (ground.transfers(slot, drawn.len()) + COPIES as u64));
-        Some(LinkAllowance {
+        let allowance = LinkAllowance {
             steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 8))).collect(),
             transfers: Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)),
-        })
+            least_timeout: Span::ZERO,
+        };
+        Some(allowance.on_planned_link(ground, slot, longest))
+    }
+
+    /// Allows the time that the planned link needs, if the session has one, and no more for a slower link.
+    fn on_planned_link(
+        mut self,
+        Ground { charter, state, .. }: Ground<'_>,
+        slot: Slot,
+        longest: u64,
+    ) -> LinkAllowance {
+        let Some(budget) = charter.link_budget else { return self };
+        let load = Load::of(&state.control);
+        let exchange = charter.share_of(slot.stream, budget.exchanges(load)).times(longest);
+        self.least_timeout = exchange.times(PLANNED_EXCHANGES).max(budget.least_round(load).times(2));
+        // Of two members, neither can tell whose link is the slow one.
+        if self.steps.len() > 2 {
+            let is_new = |member: &Member| member.counted < 2 && member.missed[0] == 0 && member.joined > 0;
+            let exchanges = if state.control.members.iter().any(is_new) { PLANNED_EXCHANGES } else { 1 };
+            self.transfers = exchange.times(exchanges);
+        }
+        self
     }
 }
 
@@ -92,7 +120,7 @@ impl Slots {
 
     /// When the deadlines pass of the slots that can close next.
     pub fn deadlines<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = Time> + 'a {
-        self.next_to_close(ground).map(|(slot, open)| self.deadline(*slot, open))
+        self.next_to_close(ground).map(|(slot, open)| self.deadline(*slot, open)).chain(self.held_until)
     }
 
     /// The closings that a proposer would make now: complete slots whose blobs are all here, and
@@ -120,6 +148,7 @@ impl Slots {
         ground: Ground<'a>,
     ) -> impl Iterator<Item = (&'a Slot, &'a OpenSlot)> + 'a {
         self.next_to_close(ground)
+            .filter(move |_| self.held_until.is_none_or(|until| now >= until))
             .filter(move |(slot, open)| self.is_late(now, **slot, open) || open.is_whole())
     }
 
@@ -166,6 +195,8 @@ impl Slots {
 
     fn deadline(&self, slot: Slot, open: &OpenSlot) -> Time {
         let timeout = self.deadlines[usize::from(slot.stream)].deadline(self.slot_time(open));
+        let timeout =
+            open.allowance.as_ref().map_or(timeout, |allowance| timeout.max(allowance.least_timeout));
         // Its contributions were held back until its turn, but the earlier slots may have waited in vain
         // for a member.
         let turn = open.first.map_or(Time(u64::MAX), |first| first + self.turn_time(open));

@@ -133,6 +133,8 @@ pub struct Slots {
     is_timed: bool,
     /// Whether members may skip slots without telling this peer.
     misses_skips: bool,
+    /// This voter closes no slot before this time, so that peers can catch up.
+    pub(in crate::session) held_until: Option<Time>,
 }
 
 impl Slots {
@@ -157,6 +159,7 @@ impl Slots {
             is_paused: false,
             is_timed: false,
             misses_skips: false,
+            held_until: None,
             graces: match charter.manifest.pacing {
                 Pacing::Decoupled { quorum_percent } => vec![Grace::new(quorum_percent); streams],
                 Pacing::Uniform | Pacing::Proportional { .. } => Vec::new(),
