@@ -2,12 +2,13 @@
 //! the exchange are chosen here.
 
 use driftless_protocol::agreed::manifest::{Manifest, Preset};
-use driftless_protocol::method::codec::{Codec, Ternary};
-use driftless_protocol::method::{Method, MethodName, TernLoCo};
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::{ExternalShape, Model};
 
 use crate::TermsError;
 use crate::presets::Overrides;
+use crate::settings::extend;
 
 /// The method if none is requested, unless [`for_crowd`] applies.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
@@ -16,7 +17,7 @@ pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 const PERIOD: u32 = 100;
 /// The share of a session over which the steps of scripts that share a dataset grow with their number. A model tolerates longer
 /// steps only after its own warm-up.
-pub(crate) const WARMUP: f32 = 0.4;
+const WARMUP: f32 = 0.4;
 /// The outer learning rate and momentum of Streaming DiLoCo.
 const OUTER: (f32, f32) = (1.0, 0.0);
 /// There is one fragment for this many parameters, ...
@@ -56,9 +57,14 @@ pub const MORE_ROUNDS: u64 = 3;
 #[doc(hidden)]
 #[must_use]
 pub fn for_crowd(usual: &Method, peers: u32) -> Method {
-    let (gamma, codec) = (2.0 / peers.max(4) as f32, Codec::Ternary(Ternary { bytes: 640 }));
-    let (fragments, period) = (usual.fragments(), usual.period());
-    Method::TernLoCo(TernLoCo { fragments, period, eta: 1.0, gamma, beta: 1.0 - gamma, codec, overrun: 3 })
+    crate::crowd::method(usual, peers, 3)
+}
+
+/// Lets the steps of scripts grow with their number, since a script's learning rate is that of one process. Its speed is rarely
+/// known, so its first leases last for at least this `period`.
+pub(crate) fn set_training(manifest: &mut Manifest, period: u32) {
+    manifest.method.set_period(manifest.method.period().max(period));
+    extend(manifest, |extensions| (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(WARMUP)));
 }
 
 /// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.

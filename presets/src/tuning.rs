@@ -6,7 +6,7 @@ use driftless_protocol::method::MethodName;
 use crate::TermsError;
 use crate::presets::Overrides;
 
-/// The default method: AdamW as the inner optimizer, with plain averaging.
+/// The default method where the crowd's does not apply, as with private data: AdamW as the inner optimizer, with plain averaging.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 /// Default length of the learning rate schedule, in epochs.
 pub const EPOCHS: u32 = 1;
@@ -27,18 +27,19 @@ const EXCHANGES: u64 = 20;
 pub fn preset(mut preset: Preset) -> Preset {
     let has_adapters = preset.model.language().is_some_and(|model| model.adapters.is_some());
     preset.training = Training {
-        optimizer: Optimizer::AdamW,
         learning_rate: if has_adapters { ADAPTERS_RATE } else { LEARNING_RATE },
-        warmup: 0.05,
-        final_share: 0.1,
-        weight_decay: 0.01,
         batch: preset.training.batch.min(BATCH),
-        ..preset.training
+        ..with_adamw(&preset.training)
     };
     if let Some((eta, mu)) = preset.method.nesterov_mut() {
         (*eta, *mu) = (1.0, 0.0);
     }
     preset
+}
+
+/// The usual optimizer and schedule of fine-tuning.
+pub(crate) fn with_adamw(training: &Training) -> Training {
+    Training { optimizer: Optimizer::AdamW, warmup: 0.05, final_share: 0.1, weight_decay: 0.01, ..*training }
 }
 
 /// Applies the creator's overrides, ignoring the method's learning rates for training from scratch. Muon's
@@ -53,16 +54,14 @@ pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError>
     Ok(preset)
 }
 
-/// Lets the default learning rate of LoRA follow the number of peers that share a dataset. The mean of their updates has less
-/// noise than one of them, but gets no further. This needs the rules with extensions.
+/// Lets the default learning rate of LoRA follow the number of peers that take a plain mean on a shared dataset. The crowd's method
+/// does not need this.
 #[doc(hidden)]
 pub fn scale_with_peers(manifest: &mut Manifest, requested: &Overrides) {
     let has_adapters = manifest.model.language().is_some_and(|model| model.adapters.is_some());
     let is_default = requested.learning_rate.is_none() && requested.method.is_none();
     if has_adapters && is_default && !manifest.data.is_private() {
-        let mut extensions = manifest.extensions();
-        extensions.rate_scaling = Some(ADAPTERS_SCALING);
-        manifest.set_extensions(extensions);
+        crate::settings::extend(manifest, |extensions| extensions.rate_scaling = Some(ADAPTERS_SCALING));
         manifest.rules = manifest.rules.max(manifest.needed_rules());
     }
 }

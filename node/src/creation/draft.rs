@@ -14,7 +14,7 @@ use super::listing::list_file;
 use crate::engine::parameters;
 use crate::session::node::SessionFiles;
 
-/// A manifest that names its files. Its model, method and origin are final, and its other settings may still change.
+/// A manifest that names its files. Once it has imported parameters, its model and its fragments are final.
 pub(super) struct Draft {
     pub manifest: Manifest,
     /// Whether its end is only the default, and was not asked for.
@@ -33,26 +33,32 @@ impl Draft {
     pub(super) fn new(
         mut manifest: Manifest,
         imported: Option<&[f32]>,
-        mut files: SessionFiles,
+        files: SessionFiles,
     ) -> Result<Draft, TermsError> {
         if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
             manifest.rules = manifest.rules.max(STRICT_RULES);
-        }
-        let state_of = |parameters| -> Result<State, TermsError> {
-            let charter = Charter::new(manifest.clone())?;
-            Ok(charter.genesis_with(parameters::to_fragments(&charter, parameters)?))
-        };
-        let imported = imported.map(state_of).transpose()?;
-        if let Some(state) = &imported {
-            let arrays = state.arrays.first().into_iter().flatten();
-            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
-            manifest.set_origin(Origin::Imported(files.pages.iter().map(|page| page.hash()).collect()));
         }
         let companions = files.companions.as_deref().map(list_file).transpose()?;
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported })
+        Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported: None }
+            .with_parameters(imported)
+    }
+
+    /// Records the `imported` parameters, if any, once the fragments are final.
+    pub(super) fn with_parameters(self, imported: Option<&[f32]>) -> Result<Draft, TermsError> {
+        let Some(parameters) = imported else { return Ok(self) };
+        let Draft { mut manifest, mut files, .. } = self;
+        let charter = Charter::new(manifest.clone())?;
+        let state = charter.genesis_with(parameters::to_fragments(&charter, parameters)?);
+        let arrays = state.arrays.first().into_iter().flatten();
+        files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
+        let (companions, base) = (manifest.origin.companions().cloned(), manifest.origin.base().cloned());
+        let origin = Origin::Imported(files.pages.iter().map(|page| page.hash()).collect());
+        manifest.set_origin(origin.with_files(companions, base));
+        manifest.rules = manifest.rules.max(manifest.needed_rules());
+        Ok(Draft { manifest, files, imported: Some(state), ..self })
     }
 
     /// Moves the session to the requested rules, or else to the newest.

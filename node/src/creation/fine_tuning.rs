@@ -43,6 +43,14 @@ impl FineTuning {
         FineTuning { shape: LanguageShape { window, ..self.shape }, ..self }
     }
 
+    /// The same with LoRA.
+    pub(crate) fn with_adapters(self) -> FineTuning {
+        FineTuning {
+            shape: LanguageShape { adapters: self.shape.adapters.or(Some(adapters(RANK))), ..self.shape },
+            ..self
+        }
+    }
+
     /// A manifest for estimates. It assumes that the weights are stored in 16 bits, as nearly all are.
     pub(crate) fn draft(self, overrides: Overrides) -> Result<Manifest, CommandError> {
         let preset = tuning::apply(overrides, tuning::preset(config::preset_of(&self.shape.into())?))?;
@@ -60,7 +68,7 @@ impl FineTuning {
     /// A sentence that names the flags of the closest setting that `fits`. A shorter context is tried last, since it
     /// changes what the model learns the most.
     pub(crate) fn nearest(self, fits: impl Fn(FineTuning) -> bool) -> String {
-        let adapted = LanguageShape { adapters: self.shape.adapters.or(Some(adapters(RANK))), ..self.shape };
+        let adapted = self.with_adapters().shape;
         let precisions = [None, Some(Quantization::Int8), Some(Quantization::Nf4)];
         let smaller = precisions.into_iter().skip_while(|precision| *precision != self.quantization);
         let halved = |window: &usize| (*window > SHORT).then(|| (window / 2).max(SHORT));

@@ -1,11 +1,19 @@
 //! Tells the creator of a session what to expect of it.
 
-use driftless_presets::settings::{ExpectedPeers, Settings, default_tokens};
-use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::basics::rate::Rate;
-use driftless_protocol::planner::{Circumstances, Line, plan};
+use std::time::Duration;
 
-use crate::terminal::output::Output;
+use driftless_presets::settings::{ExpectedPeers, Settings, decide, default_tokens};
+use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::planner::{Circumstances, Line, ON_A_LINE, plan};
+
+use super::config::{Overrides, deadline_for, preset_of};
+use super::fine_tuning::FineTuning;
+use super::request::{Request, for_estimates};
+use super::source::Source;
+use crate::engine::shape_of;
+use crate::error::CommandError;
+use crate::terminal::output::{Output, bytes, duration};
 
 /// Below this share of counted compute, `new` warns.
 const LOW_SHARE: f64 = 0.7;
@@ -13,6 +21,38 @@ const LOW_SHARE: f64 = 0.7;
 const LOW_WORTH: f64 = 0.4;
 /// With more passes over its text, a language model mostly memorizes it.
 const MANY_PASSES: f64 = 16.0;
+/// A smaller factor than this is not worth a change of plan.
+const CLEAR_GAIN: f64 = 1.15;
+
+/// What `new` decides with these `overrides` for the request's model, or for the `tuned` one, if its dataset is large enough.
+pub(crate) fn settings(
+    request: &Request,
+    tuned: Option<FineTuning>,
+    overrides: Overrides,
+) -> Result<Settings, CommandError> {
+    let mut requested = request.requested();
+    requested.overrides = overrides;
+    let named = |model| Overrides { method: Some(requested.method(&model, false)), ..overrides };
+    let mut draft = match (tuned, &request.source) {
+        (Some(tuned), _) => tuned.draft(named(preset_of(&tuned.shape.into())?.model))?,
+        (None, Source::Untrained(model)) => {
+            for_estimates(named(model.preset.model).apply(model.preset.clone())?)
+        }
+        _ => return Err(CommandError::Usage("only a model can be planned".into())),
+    };
+    (draft.name, draft.stop_at) = (request.name.clone(), Some(draft.training.budget_tokens));
+    (draft.combine, draft.deadline) =
+        (overrides.combine.unwrap_or_default(), deadline_for(overrides.method, draft.deadline));
+    draft.rules = draft.rules.max(draft.needed_rules());
+    draft.check().map_err(|error| CommandError::Usage(error.to_string()))?;
+    if !overrides.method.is_some_and(|name| name.is_for_silos()) {
+        draft.data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
+    }
+    Ok(decide(
+        Manifest { admission: Admission::Invitation { issuer: Default::default() }, ..draft },
+        &requested,
+    ))
+}
 
 /// Says what share of the expected peers' compute will be counted, and warns if it is low. `around` is that of the [`Settings`], if
 /// the session has them.
@@ -38,16 +78,20 @@ pub(crate) fn report_share(
         .map_or(String::new(), |factor| format!(" on average (a quarter of them {factor} times as fast)"));
     output.note(&format!(
         "plan: with {contributors} peers at {up} up, {down} down{voters} and {}{:.2} steps per second{spread}, about {:.0}% of their compute \
-         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot, {} voters)",
+         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot, {} voters){}",
         if peers.has_speed() { "" } else { "an assumed " },
         around.steps_per_second,
         100.0 * share,
         manifest.method.encoding(),
-        manifest.method.period(),
+        plan.steps,
         manifest.combine,
         if manifest.features().forwarding { ", voters forward the updates" } else { "" },
         manifest.max_contributors,
         around.peers.voters,
+        match manifest.features().planned_link {
+            Some(_) if peers.peer_up.is_none() => ". Rounds are paced for these links; give others with --peer-up and --peer-down",
+            _ => "",
+        },
     ));
     if share < LOW_SHARE && peers.is_given() {
         output.note(&format!(
@@ -71,7 +115,7 @@ pub(crate) fn worth_with_fast_voters(settings: &Settings) -> Option<f64> {
 }
 
 /// Says what the expected peers are worth, if that can be estimated, and what to change if it is little.
-pub(crate) fn worth(settings: &Settings, useful_peers: Option<u32>) -> Option<String> {
+pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option<u32>) -> Option<String> {
     let (Settings { manifest, around, .. }, worth) = (settings, settings.worth?);
     let basis = match worth.is_extrapolated {
         true => "extrapolated from sessions with a smaller model, fewer peers or more rounds",
@@ -84,7 +128,7 @@ pub(crate) fn worth(settings: &Settings, useful_peers: Option<u32>) -> Option<St
         worth.machines,
         around.steps_per_second * f64::from(batch) * f64::from(manifest.model.context()),
         worth.rounds,
-        manifest.method.period(),
+        settings.estimate(&request.peers).plan.steps,
     );
     if u32::from(manifest.max_contributors) < peers {
         text += &format!(
@@ -106,6 +150,66 @@ pub(crate) fn worth(settings: &Settings, useful_peers: Option<u32>) -> Option<St
     if peers > 1 && worth.machines < LOW_WORTH * f64::from(peers) {
         text += ". That is little for so many peers, because they exchange too rarely for a run of this length. More data and \
                  --tokens, or faster links, would give them more rounds";
+    }
+    if peers > 1 && matches!(request.source, Source::Pretrained(_)) {
+        text += &fine_tuning_advice(settings, request).unwrap_or_default();
+    }
+    Some(text)
+}
+
+/// The download of a pretrained model from the creator, who trains alone until the others have it.
+pub(crate) struct Download {
+    bytes: u64,
+    pub seconds: f64,
+    /// What the peers are worth over the whole session.
+    pub worth: f64,
+}
+
+impl Download {
+    pub(crate) fn of(Settings { manifest, around, worth, .. }: &Settings) -> Option<Download> {
+        let bytes = manifest.origin.base().map_or(4 * manifest.model.parameters(), |base| base.length);
+        let rate =
+            [around.lines.voter.up, around.lines.contributor.down].into_iter().filter_map(Rate::limit).min();
+        let seconds = rate.map_or(0.0, |rate| bytes as f64 * ON_A_LINE / rate as f64);
+        let speed = around.steps_per_second
+            * f64::from(manifest.training.batch)
+            * f64::from(manifest.model.context());
+        let left = (1.0 - seconds * speed / around.tokens as f64).max(0.0);
+        let together = left * plan(manifest, around).pace.seconds;
+        Some(Download {
+            bytes,
+            seconds,
+            worth: (seconds + together * (*worth)?.machines) / (seconds + together),
+        })
+    }
+}
+
+/// Says what the model's download costs, and whether one machine or LoRA would be better.
+fn fine_tuning_advice(settings: &Settings, request: &Request) -> Option<String> {
+    let (download, mut text) = (Download::of(settings)?, String::new());
+    if settings.worth?.machines > CLEAR_GAIN * download.worth {
+        text += &format!(
+            ". The others first download the model ({}) from the creator, which takes at least {} and lowers the factor to {:.1}",
+            bytes(download.bytes),
+            duration(Duration::from_secs(download.seconds.ceil() as u64)),
+            download.worth
+        );
+    }
+    if download.worth < CLEAR_GAIN {
+        text += ". One machine is the better choice for this job";
+    }
+    let whole = shape_of(&settings.manifest.model).language().filter(|shape| shape.adapters.is_none());
+    let adapted = whole.and_then(|shape| {
+        let overrides = Overrides { budget_tokens: Some(settings.around.tokens), ..request.overrides };
+        let tuned = FineTuning { shape, quantization: None }.with_adapters();
+        Download::of(&self::settings(request, Some(tuned), overrides).ok()?)
+    });
+    if let Some(Download { worth, .. }) =
+        adapted.filter(|other| other.worth > CLEAR_GAIN * download.worth.max(1.0))
+    {
+        text += &format!(
+            ". LoRA suits these links better: with --lora, the factor is {worth:.1} over one machine with LoRA"
+        );
     }
     Some(text)
 }

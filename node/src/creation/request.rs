@@ -198,9 +198,11 @@ impl Request {
     /// The method that was given, or the default for this model and the other choices.
     pub(crate) fn method(&self, model: &Model) -> MethodName {
         match self.source {
-            Source::Untrained(_) => self.requested().method(model, self.sites.are_private),
+            Source::Untrained(_) | Source::Pretrained(_) | Source::Script(_) => {
+                self.requested().method(model, self.sites.are_private)
+            }
             _ => {
-                let is_pretrained = matches!(self.source, Source::Pretrained(_) | Source::Parent(_));
+                let is_pretrained = matches!(self.source, Source::Parent(_));
                 method_for(
                     model,
                     &self.overrides,

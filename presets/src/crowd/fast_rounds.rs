@@ -5,7 +5,7 @@ use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, has_fast_voters};
 
-use super::search::{RESULTS, UPDATES, ternary};
+use super::search::{RESULTS, ternary};
 use super::{Choice, Search};
 
 /// A fast line carries this many times a member's uplink in each direction: 800 Mbit/s beside 20.
@@ -15,7 +15,7 @@ const LEAST_GAIN: f64 = 1.05;
 
 impl Search {
     /// The best codecs for the `usual` session with timed rounds while its voters are fast, and that session, if it gains from them.
-    pub(crate) fn for_fast_voters(
+    pub(super) fn for_fast_voters(
         &self,
         usual: &Manifest,
         around: &Circumstances,
@@ -27,12 +27,12 @@ impl Search {
             Line { up: at_least_fast(around.lines.voter.up), down: at_least_fast(around.lines.voter.down) };
         let around = Circumstances { lines: ByRole { voter, ..around.lines }, ..*around };
         let time = usual.features().timed_rounds?.time;
-        if !self.crowd.aggregation || !has_fast_voters(usual, &around) {
+        if !self.crowd.aggregation || !self.has_open_codec || !has_fast_voters(usual, &around) {
             return None;
         }
         let is_finer = |bytes: &u16| ternary(*bytes).encoded_len(4096) > usual.method.usual_bytes(4096);
         let codecs =
-            UPDATES.into_iter().filter(is_finer).flat_map(|update| RESULTS.map(|result| (update, result)));
+            self.update_bytes().filter(is_finer).flat_map(|update| RESULTS.map(|result| (update, result)));
         let options = codecs.flat_map(|(update, result)| {
             [1, 2, 4, 8].map(|part| FastRounds::new(ternary(update), ternary(result), Span(time.0 / part)))
         });
@@ -44,7 +44,7 @@ impl Search {
         });
         let least = LEAST_GAIN * self.evaluate(usual.clone(), around).worth.machines;
         choices
-            .max_by(|(_, a), (_, b)| a.merit().total_cmp(&b.merit()))
+            .max_by(|(_, a), (_, b)| self.merit(a).total_cmp(&self.merit(b)))
             .filter(|(_, best)| best.worth.machines >= least)
     }
 }

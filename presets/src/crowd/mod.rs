@@ -1,8 +1,10 @@
-//! The default session for training a language model from scratch: TernLoCo, with the batch size, the period and the codecs
-//! that reach a loss soonest with the expected peers and links.
+//! The search for the batch size, the period, the codecs and the aggregation that reach a loss soonest with the expected peers and
+//! links, and the formulas for the other hyperparameters.
 
+mod candidate;
 mod fast_rounds;
-mod scripts;
+mod fine_tuning;
+mod rounds;
 mod search;
 mod short_rounds;
 #[cfg(test)]
@@ -11,33 +13,61 @@ mod training;
 mod worth;
 
 use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};
-use driftless_protocol::method::Combine;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{Combine, Method, TernLoCo};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan};
 
-pub(crate) use scripts::{script_rounds, with_best_codec};
-pub(crate) use search::Search;
+pub(crate) use search::{Search, UTILIZATION};
 pub use training::set_training;
 pub use worth::Worth;
 
 use crate::presets::Overrides;
 
-/// Whether a model that is trained from scratch on a shared dataset gets these defaults. The settings that they choose together
-/// must be open, and the requested `rules` must have extensions.
+/// Whether a model on a shared dataset gets the crowd's method, TernLoCo. It does not if another method is named, or is implied by a
+/// dense codec or a robust aggregation, or if the requested `rules` have no extensions.
 #[must_use]
 pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
-    let is_mean = matches!(given.combine, None | Some(Combine::Mean | Combine::EncodedMean(_)));
-    let is_open =
-        given.method.is_none() && given.codec.is_none() && given.learning_rate.is_none() && !given.strict;
-    model.is_of_texts() && is_open && is_mean && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+    (model.is_of_texts() || model.is_external())
+        && given.method.is_none()
+        && given.codec.is_none_or(|codec| !codec.is_dense() && codec != Codec::Masked)
+        && matches!(given.combine, None | Some(Combine::Mean | Combine::EncodedMean(_)))
+        && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
 }
 
-/// The number of tokens that take as long as one step of Muon at most. Its plain form has 300 width^3 operations per layer, and a token
-/// 72 width^2. The built-in engines save up to half of those, and PyTorch does not.
+/// The crowd's method for this many `peers`, with the period and the fragments of the `usual` one.
+pub(crate) fn method(usual: &Method, peers: u32, overrun: u32) -> Method {
+    // The more peers there are, the less of what one of them has not sent is worth keeping in its parameters.
+    let (gamma, codec) = (2.0 / peers.max(4) as f32, search::ternary(640));
+    let (fragments, period) = (usual.fragments(), usual.period());
+    Method::TernLoCo(TernLoCo { fragments, period, eta: 1.0, gamma, beta: 1.0 - gamma, codec, overrun })
+}
+
+/// Whether the voters take the exact or the encoded mean of updates that they can read. Other sessions leave nothing to search.
+pub(crate) fn takes_mean(manifest: &Manifest) -> bool {
+    matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_))
+        && manifest.method.averaged_codec().is_some()
+}
+
+/// The number of tokens that take as long as one step of Muon. Its plain form has 300 width^3 operations per layer, of which the
+/// built-in engines save half, and a token has 72 width^2.
 #[doc(hidden)]
 #[must_use]
 pub fn muon_tokens(model: &Model) -> f64 {
-    4.0 * training::width(model)
+    2.0 * training::width(model)
+}
+
+/// Where the hyperparameters come from that are not searched.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Recipe {
+    /// TernLoCo with the formulas for Muon.
+    Scratch,
+    /// TernLoCo with those for AdamW.
+    Pretrained,
+    /// TernLoCo with a script's own optimizer.
+    Script,
+    /// The preset of a method, whose period is the shortest that the session may have.
+    Preset,
 }
 
 /// The expected peers, and which settings the creator has left open.
@@ -74,12 +104,12 @@ impl Crowd {
     /// Completes a manifest of a language model, whose token budget is final.
     #[must_use]
     pub fn choose(&self, given: &Manifest) -> Choice {
-        Search::new(*self, given.clone()).choose()
+        Search::new(*self, given.clone(), Recipe::Scratch).choose()
     }
 
     /// The number of peers beyond which twice as many would be worth less than a fifth more.
     #[must_use]
     pub fn useful_peers(&self, given: &Manifest) -> u32 {
-        Search::new(*self, given.clone()).useful_peers()
+        Search::new(*self, given.clone(), Recipe::Scratch).useful_peers()
     }
 }

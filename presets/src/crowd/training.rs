@@ -6,9 +6,9 @@ use driftless_protocol::method::Method;
 use driftless_protocol::model::{Family, Model};
 
 /// The share of the budget over which the learning rate falls. A crowd has few steps, and needs most of them at the peak rate.
-const COOLDOWN: f32 = 0.4;
+pub(super) const COOLDOWN: f32 = 0.4;
 /// AdamW's momentum. The delay of an exchange acts as momentum too, and the usual 0.9 would oscillate.
-const BETA1: f32 = 0.6;
+pub(super) const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;
@@ -29,18 +29,22 @@ pub(super) fn width(model: &Model) -> f64 {
     }
 }
 
+/// Whether the session ends with its schedule.
+pub(super) fn ends(manifest: &Manifest) -> bool {
+    manifest.stop_at.is_some_and(|end| end <= manifest.training.budget_tokens)
+}
+
 /// Sets the initialization, the optimizer and its schedule for peers that each take this many `steps`.
 pub fn set_training(manifest: &mut Manifest, steps: f64) {
     let (width, steps) = (width(&manifest.model), steps.max(FEWEST_STEPS));
     let muon = 0.45 / steps.sqrt() * (32.0 / width).powf(0.4);
-    let ends = manifest.stop_at.is_some_and(|end| end <= manifest.training.budget_tokens);
     manifest.init_scale = rounded((0.4 / width).sqrt());
     manifest.training = Training {
         optimizer: Optimizer::Muon { learning_rate: rounded(muon) },
         learning_rate: rounded(0.11 / steps.powf(0.25) * (32.0 / width).sqrt()),
         warmup: 0.02,
         // A session that goes on after its schedule should still learn.
-        final_share: if ends { 0.0 } else { 0.05 },
+        final_share: if ends(manifest) { 0.0 } else { 0.05 },
         // The weights remember about two runs.
         weight_decay: rounded((0.5 / (muon * steps)).min(0.1)),
         ..manifest.training

@@ -35,6 +35,8 @@ pub(super) struct Workload {
     pub overhead: f64,
     /// A quarter of the peers is this many times as fast as the others.
     pub spread: f64,
+    /// Whether a pretrained model is fine-tuned.
+    pub is_pretrained: bool,
 }
 
 /// The time of a run in this many `steps` of `batch` tokens, relative to the time of its tokens in an ideal one.
@@ -56,7 +58,7 @@ fn is_measured(parameters: u64, peers: u32, rounds: f64) -> bool {
 impl Worth {
     /// The estimate for a manifest of [`choose`](super::choose).
     pub(super) fn of(manifest: &Manifest, around: &Circumstances, plan: &Plan, workload: Workload) -> Worth {
-        let Workload { overhead, spread } = workload;
+        let Workload { overhead, spread, is_pretrained } = workload;
         let fast = manifest.with_fast_rounds().filter(|_| has_fast_voters(manifest, around));
         let manifest = fast.as_ref().unwrap_or(manifest);
         let (tokens, selected) = (around.tokens as f64, f64::from(plan.drawn));
@@ -85,8 +87,13 @@ impl Worth {
         let alone =
             alone.map(|batch| inner_cost(tokens / batch, batch, overhead)).fold(f64::INFINITY, f64::min);
         let cost = inner_cost(steps, batch, overhead) + excess * (1.0 + overhead / batch);
+        let machines = match is_pretrained {
+            // Even rare means of fine-tuned models are about as good as one of them, if they have enough bits.
+            true => (1.0 + (selected - 1.0) * alone / cost) / (1.0 + 0.5 / (rounds * bits)),
+            false => selected * alone / cost,
+        };
         Worth {
-            machines: selected * plan.pace.utilization * alone / cost,
+            machines: machines * plan.pace.utilization,
             rounds,
             is_extrapolated: !is_measured(plan.parameters, plan.drawn, rounds),
         }

@@ -15,12 +15,20 @@ pub const PEERS: u32 = 4;
 pub const LATENCY: u64 = 25;
 /// A home link, in bytes per second up and down: 20 and 100 Mbit/s.
 const HOME: [u64; 2] = [2_500_000, 12_500_000];
+/// The default of a manifest's `slowest_link`.
+const USUAL_MINIMUM: u64 = 125_000;
 /// Without a speed, a peer is taken to compute this many operations per second, like a gaming GPU, ...
 const FLOPS: f64 = 6e12;
 /// ... but to take at most this many steps.
 const MAX_STEPS: f64 = 10.0;
 /// The size that is assumed for a script's sample, which the manifest does not tell: a short text, or an image's patches.
 const SCRIPT_TOKENS: f64 = 256.0;
+/// A session whose creator does not say who will come is planned for this many peers, ...
+const CROWD: u32 = 16;
+/// ... with this many times the assumed speed. Fewer or slower peers lose little by that, whereas more or faster ones would starve.
+const HEADROOM: f64 = 5.0;
+/// Neither is needed if a peer uploads one bit per parameter within this many seconds.
+const SMALL_SECONDS: f64 = 0.2;
 
 /// What the creator has said about its peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -69,6 +77,18 @@ impl ExpectedPeers {
         }
     }
 
+    /// The same without the links and the latency that would be assumed anyway.
+    #[must_use]
+    pub fn without_defaults(mut self) -> ExpectedPeers {
+        let [up, down] = HOME.map(Rate::bytes_per_second);
+        self.voter_up.take_if(|rate| *rate == self.peer_up.unwrap_or(up));
+        self.voter_down.take_if(|rate| *rate == self.peer_down.unwrap_or(down));
+        self.peer_up.take_if(|rate| *rate == up);
+        self.peer_down.take_if(|rate| *rate == down);
+        self.latency.take_if(|latency| *latency == Span::millis(LATENCY));
+        self
+    }
+
     /// The number of training peers.
     #[must_use]
     pub fn count(&self) -> u32 {
@@ -85,6 +105,28 @@ impl ExpectedPeers {
     #[must_use]
     pub fn has_speed(&self) -> bool {
         self.steps_per_second.or(self.tokens_per_second).is_some()
+    }
+
+    /// Fills in the links. They are slower than a home's by as much as the `draft`'s minimum bandwidth is below the usual one.
+    pub(super) fn with_links(self, draft: &Manifest) -> ExpectedPeers {
+        let minimum = draft.slowest_link.clamp(1, USUAL_MINIMUM);
+        let [up, down] = HOME.map(|rate| Some(Rate::bytes_per_second(rate * minimum / USUAL_MINIMUM)));
+        ExpectedPeers { peer_up: self.peer_up.or(up), peer_down: self.peer_down.or(down), ..self }
+    }
+
+    /// The peers to plan the crowd's method for, so that it suits whoever comes.
+    pub(super) fn with_headroom(self, draft: &Manifest) -> ExpectedPeers {
+        let around = self.circumstances(draft);
+        let up = around.lines.contributor.up.limit();
+        if up.is_none_or(|up| draft.model.parameters() as f64 / 8.0 < SMALL_SECONDS * up as f64) {
+            return self;
+        }
+        let fast = (!self.has_speed()).then(|| MAX_STEPS.min(HEADROOM * around.steps_per_second));
+        ExpectedPeers {
+            count: self.count.or(Some(CROWD)),
+            steps_per_second: self.steps_per_second.or(fast),
+            ..self
+        }
     }
 
     /// The planner's input for these peers in this session, once its committee has grown.

@@ -1,22 +1,26 @@
-//! Decides the settings that a session's creator has left open. `new`, `plan`, the Python package and the simulator's
-//! `method = "auto"` all call [`decide`], so that they describe the same session.
+//! Decides the settings that a session's creator has left open. `new`, `plan`, the Python package and the simulator all call
+//! [`decide`], so that they describe the same session. A setting that is given pins its value in the one search.
 
 mod expected;
+mod extensions;
+#[cfg(test)]
+mod tests;
 
 use driftless_protocol::agreed::manifest::{
-    Admission, EXTENSIBLE_RULES, Extensions, FastRounds, Manifest, Pacing, Preset, TimedRounds,
+    Admission, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, Preset, STRICT_RULES,
 };
-use driftless_protocol::basics::time::Span;
-use driftless_protocol::method::MethodName;
+use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, plan, plan_of_blobs};
+use driftless_protocol::planner::{ByRole, Circumstances, Line, plan, plan_of_blobs};
 
 pub use expected::{ExpectedPeers, LATENCY, PEERS};
+pub use extensions::derive_extensions;
+pub(crate) use extensions::extend;
 
-use crate::crowd::{self, Choice, Crowd, Search, Worth};
+use crate::crowd::{self, Choice, Crowd, Recipe, Search, Worth};
 use crate::defaults::{clip_for, method_for};
 use crate::presets::Overrides;
-use crate::sizing::{self, Open};
+use crate::sizing::Open;
 use crate::{external, seats, tuning};
 
 /// The compute-optimal length of a run, by the Chinchilla rule.
@@ -25,10 +29,8 @@ const TOKENS_PER_PARAMETER: u64 = 20;
 const MIN_TOKENS: u64 = 1_536_000;
 /// Up to this many passes, repeated text is nearly as good as new text.
 const MAX_PASSES: u64 = 4;
-/// A round usually takes at least this long, so that encoding and merging stay a small part of it, ...
-pub(crate) const MIN_ROUND: Span = Span::millis(500);
-/// ... and always at least this long for each of its blocks, which every peer has to fetch and store.
-const MIN_BLOCK: Span = Span::millis(150);
+/// A downlink of this many times the uplink is as good as an unlimited one.
+const ENOUGH_DOWNLINK: u64 = 256;
 
 /// What a session trains.
 #[derive(Debug, Clone, PartialEq)]
@@ -76,25 +78,39 @@ pub struct Settings {
     pub method: MethodName,
     /// The expected peers, with their speed at its batch size.
     pub around: Circumstances,
-    /// What they are worth, if the session has the defaults for training from scratch.
+    /// What they are worth, if a built-in engine's model is trained with the crowd's method.
     pub worth: Option<Worth>,
-    /// The search that chose those defaults.
-    search: Option<Search>,
+    search: Search,
 }
 
 impl Settings {
     /// The number of peers that the token budget can use, if the worth is known. This repeats the search several times.
     #[must_use]
     pub fn useful_peers(&self) -> Option<u32> {
-        self.search.as_ref().map(Search::useful_peers)
+        let mut search = Search { is_for_any_crowd: false, ..self.search.clone() };
+        let speed = search.at_its_batch(self.manifest.clone(), search.crowd.around).around.steps_per_second;
+        search.crowd.around.steps_per_second *= self.around.steps_per_second / speed;
+        self.worth.map(|_| search.useful_peers())
     }
 
     /// What the same session is worth if its voters turn out to have this link.
     #[must_use]
     pub fn worth_with_voters_on(&self, voter: Line) -> Option<Worth> {
         let around = Circumstances { lines: ByRole { voter, ..self.around.lines }, ..self.around };
-        Some(self.search.as_ref()?.evaluate(self.manifest.clone(), around).worth)
+        self.worth.map(|_| self.search.evaluate(self.manifest.clone(), around).worth)
     }
+
+    /// The estimates for the same session if these peers come.
+    #[must_use]
+    pub fn estimate(&self, peers: &ExpectedPeers) -> Choice {
+        estimate(&self.search, self.manifest.clone(), peers)
+    }
+}
+
+fn estimate(search: &Search, manifest: Manifest, peers: &ExpectedPeers) -> Choice {
+    let mut around = peers.with_links(&search.given).circumstances(&search.given);
+    around.peers.voters = around.peers.voters.min(manifest.features().seats as u32);
+    search.at_its_batch(manifest, around)
 }
 
 /// The default length of a run that trains a language model from scratch, on a dataset of `epoch` tokens if that is known.
@@ -108,28 +124,40 @@ pub fn default_tokens(model: &Model, epoch: Option<u64>) -> u64 {
 /// [`Requested::method`] with the overrides. The fragments of a model that has weights already stay as they are.
 #[must_use]
 pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
-    let is_private = draft.data.is_private();
-    let is_trained_together = draft.model.is_of_texts() || draft.model.is_external();
-    if is_trained_together && requested.may_extend(is_private) {
-        draft.rules = EXTENSIBLE_RULES;
-        extend(&mut draft, |extensions| extensions.full_work = true);
-        let applies = draft.features().full_work;
-        extend(&mut draft, |extensions| extensions.full_work = applies);
-        tuning::scale_with_peers(&mut draft, &requested.overrides);
-    }
-    extend(&mut draft, |extensions| extensions.seats = requested.seats);
+    let (is_private, recipe) = (draft.data.is_private(), requested.recipe(&draft));
+    let is_shared =
+        (draft.model.is_of_texts() || draft.model.is_external()) && requested.may_extend(is_private);
+    extend(&mut draft, |extensions| (extensions.full_work, extensions.seats) = (is_shared, requested.seats));
+    draft.rules = draft.rules.max(draft.needed_rules());
     wait_for_sites(&mut draft, requested);
-    let mut settings = match requested.is_for_crowd(is_private) {
-        true => for_crowd(draft, requested),
-        false if requested.start == Start::Script && draft.extensions().outer_gain => {
-            for_scripts(draft, requested)
-        }
-        false => from_presets(draft, requested),
-    };
-    let manifest = &mut settings.manifest;
-    manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
+    requested.fit_period_to_length(&mut draft, recipe);
+
+    let search = requested.search(draft, recipe);
+    let mut manifest = requested.unpinned(&search).unwrap_or_else(|| requested.choose(&search));
+    if recipe == Recipe::Scratch {
+        manifest.training.learning_rate =
+            requested.overrides.learning_rate.unwrap_or(manifest.training.learning_rate);
+    }
+    let ByRole { contributor, voter, .. } = search.crowd.around.lines;
+    let [up, down] = [[contributor.up, voter.up], [contributor.down, voter.down]]
+        .map(|rates| rates.into_iter().filter_map(|rate| rate.limit()).min());
+    let link = up.map(|up| PlannedLink::new(up, down.unwrap_or(up.saturating_mul(ENOUGH_DOWNLINK))));
+    extend(&mut manifest, |extensions| extensions.planned_link = link.filter(|_| is_shared));
+    // The search may have raised the deadline.
+    wait_for_sites(&mut manifest, requested);
+    let clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
+    manifest.clip = clip.and(manifest.clip).or(clip);
+    manifest.rules = manifest.rules.max(manifest.needed_rules());
+    derive_extensions(&mut manifest);
     manifest.max_lag = manifest.usual_max_lag();
-    settings
+
+    let method = match recipe {
+        Recipe::Preset => requested.preset_method(&manifest.model, is_private),
+        _ => MethodName::TernLoCo,
+    };
+    let Choice { manifest, around, worth, .. } = estimate(&search, manifest, &requested.peers);
+    let worth = matches!(recipe, Recipe::Scratch | Recipe::Pretrained).then_some(worth);
+    Settings { manifest, method, around, worth, search }
 }
 
 /// Makes every round of invited sites with their own data wait for all that are connected, up to the longest deadline. They all take
@@ -169,8 +197,15 @@ impl Requested {
     /// The method that was given, or else the default for this model and dataset.
     #[must_use]
     pub fn method(&self, model: &Model, is_private: bool) -> MethodName {
+        if self.is_for_crowd(model, is_private) {
+            MethodName::TernLoCo
+        } else {
+            self.preset_method(model, is_private)
+        }
+    }
+
+    fn preset_method(&self, model: &Model, is_private: bool) -> MethodName {
         match self.start {
-            _ if self.is_for_crowd(is_private) => MethodName::TernLoCo,
             Start::Script => self.overrides.method.unwrap_or(external::METHOD),
             _ => method_for(
                 model,
@@ -190,158 +225,106 @@ impl Requested {
         self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
     }
 
-    /// Whether the planner chooses the method's settings and the inner optimizer's together.
-    fn is_for_crowd(&self, is_private: bool) -> bool {
-        let Start::Scratch(preset) = &self.start else { return false };
+    fn is_for_crowd(&self, model: &Model, is_private: bool) -> bool {
         self.may_extend(is_private)
             && self.open.method
             && self.open.aggregation
-            && crowd::suits(&preset.model, &self.overrides, self.rules)
+            && crowd::suits(model, &self.overrides, self.rules)
+    }
+
+    fn recipe(&self, draft: &Manifest) -> Recipe {
+        match self.start {
+            _ if !self.is_for_crowd(&draft.model, draft.data.is_private()) => Recipe::Preset,
+            Start::Scratch(_) => Recipe::Scratch,
+            _ if !matches!(draft.method, Method::TernLoCo(_)) => Recipe::Preset,
+            Start::Pretrained => Recipe::Pretrained,
+            Start::Script => Recipe::Script,
+        }
     }
 
     fn has_open_period(&self) -> bool {
         self.open.period && self.overrides.period.is_none()
     }
-}
 
-fn for_crowd(draft: Manifest, requested: &Requested) -> Settings {
-    let Requested { overrides, peers, has_overheads, .. } = *requested;
-    let crowd = Crowd {
-        around: peers.circumstances(&draft),
-        counts_optimizer: has_overheads,
-        plan: if has_overheads { plan } else { plan_of_blobs },
-        batch: overrides.batch.is_none() && peers.steps_per_second.is_none(),
-        period: requested.has_open_period(),
-        aggregation: overrides.combine.is_none(),
-    };
-    let (seats, spread) = (seats::choices(&draft), peers.spread.unwrap_or(1.0));
-    let may_have_reserves = peers.has_speed() && draft.admission != Admission::Open;
-    let search = Search { crowd, given: draft, seats, may_have_reserves, tries_exact_mean: true, spread };
-    let mut usual = search.choose();
-    let mut short = search.for_short_rounds(&usual).filter(|_| has_overheads);
-    if let Some(better) = short.as_ref().and_then(|short| search.better_than_short_rounds(short)) {
-        (usual, short) = (better, None);
-    }
-    // Short rounds last as long as their exchanges. Longer ones keep their planned time, whatever the members' speeds turn out to be.
-    let time = if short.is_some() { MIN_ROUND } else { round_time(&usual.plan) };
-    let Choice { mut manifest, around, plan, worth } = short.unwrap_or(usual);
-    extend(&mut manifest, |extensions| extensions.tuned_for = Some(plan.drawn as u16));
-    set_rounds(&mut manifest, requested, time, 1);
-    if let Some((FastRounds { update, result, .. }, fast)) = search.for_fast_voters(&manifest, &around) {
-        let time = bounded_time(&manifest, round_time(&fast.plan));
-        extend(&mut manifest, |extensions| {
-            extensions.fast_rounds = Some(FastRounds::new(update, result, time))
-        });
-    }
-    Settings { manifest, method: MethodName::TernLoCo, around, worth: Some(worth), search: Some(search) }
-}
-
-/// The least time that gives a plan's period. Members add an eighth of their exchanges to it.
-fn round_time(Plan { pace, blobs, .. }: &Plan) -> Span {
-    let exchanges = pace.period.min(pace.exchange * blobs.len() as f64);
-    Span::millis((1e3 * (pace.period - exchanges / 8.0)) as u64).max(MIN_ROUND)
-}
-
-/// The defaults for scripts that share a dataset, whose draft has the method of [`external::for_crowd`].
-fn for_scripts(mut manifest: Manifest, requested: &Requested) -> Settings {
-    // A script's learning rate is that of one process.
-    extend(&mut manifest, |extensions| {
-        (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(external::WARMUP))
-    });
-    seats::arrange(&mut manifest, None);
-    let around = requested.peers.circumstances(&manifest);
-    let TimedRounds { time, steps, .. } = crowd::script_rounds(&manifest, &around);
-    set_rounds(&mut manifest, requested, time, steps);
-    // A period that is given leaves the codec nothing to shorten.
-    if manifest.features().timed_rounds.is_some() {
-        manifest = crowd::with_best_codec(&manifest, around);
-    }
-    Settings { manifest, method: MethodName::TernLoCo, around, worth: None, search: None }
-}
-
-fn from_presets(mut manifest: Manifest, requested: &Requested) -> Settings {
-    let (mut around, is_private) = (requested.peers.circumstances(&manifest), manifest.data.is_private());
-    let mut method = requested.method(&manifest.model, is_private);
-    let is_tuned = requested.start == Start::Pretrained && requested.has_open_period();
-    if is_tuned {
+    /// Shortens the preset's period, if a short fine-tuning or script would otherwise have too few rounds.
+    fn fit_period_to_length(&self, draft: &mut Manifest, recipe: Recipe) {
+        let tokens = match self.start {
+            Start::Pretrained if draft.model.is_of_texts() => Some(draft.training.budget_tokens),
+            Start::Script => self.overrides.budget_tokens.or(draft.stop_at),
+            _ => None,
+        };
+        let Some(tokens) = tokens.filter(|_| self.has_open_period()) else { return };
+        let more = if recipe == Recipe::Preset { 1 } else { external::MORE_ROUNDS };
+        // Each site takes all the steps of a federated session.
+        let peers = if draft.data.houses().is_some() { 1 } else { self.peers.count() };
         let mut preset =
-            Preset { model: manifest.model, method: manifest.method, training: manifest.training.clone() };
-        tuning::set_period(&mut preset, around.tokens, around.peers.contributors);
-        manifest.method = preset.method;
+            Preset { model: draft.model, method: draft.method.clone(), training: draft.training.clone() };
+        tuning::set_period(&mut preset, tokens / more, peers);
+        draft.method = preset.method;
     }
-    if requested.peers.is_given() && manifest.model.is_of_texts() {
-        // The fewest voters are enough if they encode the mean, and each costs every member an upload.
-        let fewest = seats::choices(&manifest).into_iter().find(|seats| *seats < around.peers.voters);
-        let with_fewest = fewest.and_then(|voters| {
-            let around = Circumstances { peers: Peers { voters, ..around.peers }, ..around };
-            let (method, mut manifest) = fit_to_links(method, &manifest, requested, &around)?;
-            seats::arrange(&mut manifest, fewest);
-            manifest.combine.encoding().map(|_| (method, manifest, around))
-        });
-        (method, manifest, around) = with_fewest.unwrap_or_else(|| {
-            let (method, manifest) =
-                fit_to_links(method, &manifest, requested, &around).unwrap_or((method, manifest));
-            (method, manifest, around)
-        });
-    }
-    seats::arrange(&mut manifest, None);
-    let steps = manifest.method.period();
-    set_rounds(&mut manifest, requested, MIN_ROUND, steps);
-    if is_tuned && requested.peers.has_speed() {
-        // The first leases must last for the rounds that the links allow.
-        let steps = plan(&manifest, &around).steps.max(steps);
-        manifest.method.set_period(steps);
-    }
-    Settings { manifest, method, around, worth: None, search: None }
-}
 
-/// Chooses among the presets. Returns `None` for a method that does not average updates.
-fn fit_to_links(
-    default: MethodName,
-    draft: &Manifest,
-    requested: &Requested,
-    around: &Circumstances,
-) -> Option<(MethodName, Manifest)> {
-    let given = requested.overrides;
-    // Fine-tuning and the federated methods have periods of their own, and noise rules out error feedback.
-    let free = match &requested.start {
-        Start::Scratch(preset) if !draft.data.is_private() && !requested.adds_noise => Some(&**preset),
-        _ => None,
-    };
-    let open = Open {
-        method: free.is_some() && requested.open.method && given.method.is_none() && given.codec.is_none(),
-        period: free.is_some() && requested.has_open_period(),
-        aggregation: requested.open.aggregation && given.combine.is_none(),
-    };
-    let with = |name: MethodName| {
-        if name == default {
-            return Some(draft.clone());
+    /// The search for all that this request leaves open.
+    fn search(&self, draft: Manifest, recipe: Recipe) -> Search {
+        let (given, expected) = (self.overrides, self.peers.with_links(&draft));
+        let peers = if recipe == Recipe::Preset { expected } else { expected.with_headroom(&draft) };
+        // Only a forecast changes a preset.
+        let is_free = recipe != Recipe::Preset || self.peers.is_given() && draft.model.is_of_texts();
+        let may_encode =
+            draft.extensions().statistics == 0 && self.rules.is_none_or(|rules| rules >= STRICT_RULES);
+        let crowd = Crowd {
+            around: peers.circumstances(&draft),
+            counts_optimizer: self.has_overheads,
+            plan: if self.has_overheads { plan } else { plan_of_blobs },
+            batch: recipe == Recipe::Scratch
+                && given.batch.is_none()
+                && self.peers.steps_per_second.is_none(),
+            period: is_free && self.has_open_period() && !draft.data.is_private() && !self.adds_noise,
+            aggregation: is_free && self.open.aggregation && given.combine.is_none() && may_encode,
+        };
+        let open = Search::new(crowd, draft, recipe);
+        Search {
+            has_open_codec: open.has_open_codec && given.codec.is_none(),
+            has_open_fragments: open.has_open_fragments && open.given.origin.pages().is_empty(),
+            seats: seats::choices(&open.given),
+            knows_speed: self.peers.has_speed(),
+            is_for_any_crowd: peers.count != self.peers.count,
+            spread: peers.spread.unwrap_or(1.0),
+            ..open
         }
-        let overrides =
-            Overrides { method: Some(name), budget_tokens: Some(draft.training.budget_tokens), ..given };
-        let Preset { method, training, .. } = overrides.apply(free?.clone()).ok()?;
-        Some(Manifest { method, training, ..draft.clone() })
-    };
-    let sizing = sizing::choose(default, open, around, with)?;
-    Some((sizing.method, sizing.apply(with(sizing.method)?)))
-}
+    }
 
-/// Sets the rounds by time, unless their steps or their pacing were given, or the session cannot have such rounds.
-fn set_rounds(manifest: &mut Manifest, requested: &Requested, time: Span, steps: u32) {
-    let time = bounded_time(manifest, time);
-    let is_open = requested.has_open_period() && !requested.has_pacing;
-    extend(manifest, |extensions| extensions.timed_rounds = is_open.then(|| TimedRounds::new(time, steps)));
-    let effective = manifest.features().timed_rounds;
-    extend(manifest, |extensions| extensions.timed_rounds = effective);
-}
+    fn choose(&self, search: &Search) -> Manifest {
+        let given = &search.given;
+        let has_forecast = self.peers.is_given() && given.model.is_of_texts();
+        if !crowd::takes_mean(given) || !(has_forecast || given.features().full_work) {
+            return given.clone();
+        }
+        let choice = search.choose();
+        if self.has_open_period() && !self.has_pacing {
+            search.with_timed_rounds(choice)
+        } else {
+            choice.manifest
+        }
+    }
 
-/// The nearest time that a round of this session may have.
-fn bounded_time(manifest: &Manifest, time: Span) -> Span {
-    time.max(MIN_BLOCK.times(manifest.method.fragments().into())).min(manifest.deadline.maximum)
-}
-
-fn extend(manifest: &mut Manifest, change: impl FnOnce(&mut Extensions)) {
-    let mut extensions = manifest.extensions();
-    change(&mut extensions);
-    manifest.set_extensions(extensions);
+    /// The session that is chosen without the given batch size, codec and aggregation, if it has them anyway. A search that begins
+    /// with those values could end at another session, which is about as good.
+    fn unpinned(&self, pinned: &Search) -> Option<Manifest> {
+        let Overrides { batch, codec, combine, .. } = self.overrides;
+        if (batch, codec, combine) == (None, None, None) || !crowd::takes_mean(&pinned.given) {
+            return None;
+        }
+        let overrides = Overrides { batch: None, codec: None, combine: None, ..self.overrides };
+        let (open, mut draft) = (Requested { overrides, ..self.clone() }, pinned.given.clone());
+        draft.combine = combine.map_or(draft.combine, |_| Combine::Mean);
+        if let (Start::Scratch(usual), Recipe::Scratch) = (&self.start, pinned.recipe) {
+            draft.training.batch = usual.training.batch;
+        }
+        Some(open.choose(&open.search(draft, pinned.recipe))).filter(|chosen| {
+            let result = |combine: Combine| combine.encoding().map(|encoding| encoding.codec);
+            batch.is_none_or(|batch| batch == chosen.training.batch)
+                && codec.is_none_or(|codec| Some(codec) == chosen.method.codec())
+                && combine.is_none_or(|combine| result(combine) == result(chosen.combine))
+        })
+    }
 }

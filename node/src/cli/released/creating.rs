@@ -264,6 +264,6 @@ pub struct PlanArguments {
 }
 
 frozen! { PlanArguments => plan::Options:
-    model, method, peers, voters, followers, up, down, voter_up, voter_down, latency, tokens,
-    period, batch, threads, memory, disk, dp; steps_per_second = 1.0
+    model, method, voters, followers, up, down, voter_up, voter_down, latency, tokens,
+    period, batch, threads, memory, disk, dp; steps_per_second = 1.0; peers = 4_u32
 }

@@ -98,7 +98,7 @@ fn draft(
     {
         preset = with_step_size(preset, gamma, request, output)?;
     }
-    let mut config = SessionConfig { tokenizer, parameters, ..request.config(preset, creator.signer.key())? };
+    let mut config = SessionConfig { tokenizer, ..request.config(preset, creator.signer.key())? };
     if config.preset.model.is_of_texts() {
         config.data = texts::files(prepared, &config, columns, creator)?;
         if !request.sites.are_private && sharding::is_large(&config.data) {
@@ -126,7 +126,7 @@ fn draft(
     }
     let settings = settings::decide(draft.manifest, &request.requested());
     let useful_peers = request.peers.is_given().then(|| settings.useful_peers()).flatten();
-    if let Some(text) = forecast::worth(&settings, useful_peers) {
+    if let Some(text) = forecast::worth(&settings, request, useful_peers) {
         output.note(&format!("plan: {text}"));
     }
     (draft.manifest, draft.around) = (settings.manifest, Some(settings.around));
@@ -140,7 +140,7 @@ fn draft(
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }
     draft.has_default_end = has_default_end;
-    Ok(draft)
+    Ok(draft.with_parameters(parameters.as_deref())?)
 }
 
 /// Gives EF21 the step size that was derived from the data.

@@ -11,7 +11,7 @@ use driftless_protocol::planner;
 use super::new_tokens::NewTokens;
 use super::pytorch;
 use super::texts::TextOptions;
-use crate::creation::config::{self, Overrides, TermsError};
+use crate::creation::config::{self, TermsError};
 use crate::creation::fine_tuning::{FineTuning, check_loadable};
 use crate::creation::hub::{Files, Hub};
 use crate::creation::request::{Creator, Request};
@@ -73,8 +73,7 @@ impl Pretrained {
     pub(crate) fn check_memory(&self, request: &Request, will_run: bool) -> Result<(), CommandError> {
         let asked = self.tuning()?;
         let memory = |tuned: FineTuning| {
-            let method = Some(request.method(&config::preset_of(&tuned.shape.into())?.model));
-            let draft = tuned.draft(Overrides { method, ..request.overrides })?;
+            let draft = tuned.draft(request.overrides)?;
             Ok::<_, CommandError>(planner::memory(&draft, request.peers.count(), 1))
         };
         if let Some(total) = total_memory().filter(|_| will_run)

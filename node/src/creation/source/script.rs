@@ -12,7 +12,6 @@ use safetensors::{Dtype, SafeTensors};
 use crate::creation::config::{Overrides, SessionConfig};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
-use crate::creation::tuning;
 use crate::engine::tensor_table::{NamedTensor, TensorTable};
 use crate::error::CommandError;
 use crate::files;
@@ -72,7 +71,7 @@ impl Script {
         written.map_err(files::failed(&table_path))?;
 
         let mut extensions = Extensions::default();
-        (extensions.statistics, extensions.outer_gain) = (statistics, self.is_for_crowd(request));
+        extensions.statistics = statistics;
         extensions.epoch_samples =
             (request.sites.are_private && request.has_newest_rules()).then_some(samples);
         let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
@@ -80,18 +79,6 @@ impl Script {
             .draft_with(data, files, seed, extensions)?;
         draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
         Ok(draft)
-    }
-
-    /// Whether the exchange is left open, and every peer can use error feedback.
-    fn is_for_crowd(&self, request: &Request) -> bool {
-        let Overrides { method, codec, combine, .. } = request.overrides;
-        let is_open = method.is_none() && codec.is_none() && combine.is_none();
-        let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
-        is_open
-            && !has_outer_step
-            && !request.sites.are_private
-            && request.privacy.is_none()
-            && request.has_newest_rules()
     }
 
     fn config(
@@ -105,8 +92,11 @@ impl Script {
         let method = request.overrides.method.unwrap_or(external::METHOD);
         let mut preset = external::preset(shape, Overrides { method: Some(method), ..request.overrides })?;
         self.set_outer_step(&mut preset.method, method)?;
-        if self.is_for_crowd(request) {
+        // Only Streaming DiLoCo has an outer momentum.
+        let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
+        if request.method(&preset.model) != method && !has_outer_step {
             preset.method = external::for_crowd(&preset.method, request.peers.count());
+            preset = request.overrides.apply(preset)?;
         }
         let mut config = request.config(preset, creator.signer.key())?;
         self.set_length(&mut config, request);
@@ -116,18 +106,12 @@ impl Script {
         Ok(config)
     }
 
-    /// Sets the session's end and the length of its schedule, which is one epoch if neither is given, and fits the period to it.
+    /// Sets the session's end and the length of its schedule, which is one epoch if neither is given.
     fn set_length(&self, config: &mut SessionConfig, request: &Request) {
         config.stop_at =
             request.stop_at.or(request.epochs.map(|epochs| self.samples.saturating_mul(epochs.into())));
         let planned = request.overrides.budget_tokens.or(config.stop_at);
         config.preset.training.budget_tokens = planned.unwrap_or(self.samples);
-        if let (Some(planned), None) = (planned, request.overrides.period) {
-            // Each site takes all the steps of a federated session.
-            let peers = if request.sites.are_private { 1 } else { request.peers.count() };
-            let more = if self.is_for_crowd(request) { external::MORE_ROUNDS } else { 1 };
-            tuning::set_period(config, planned / more, peers);
-        }
     }
 
     fn set_outer_step(&self, method: &mut Method, name: MethodName) -> Result<(), CommandError> {

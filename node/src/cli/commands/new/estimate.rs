@@ -6,7 +6,6 @@ use driftless_protocol::planner::{
 };
 
 use crate::cli::commands::plan::{NONE_FITS, fits};
-use crate::creation::config::Overrides;
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::request::Request;
 use crate::creation::source::Source;
@@ -54,7 +53,7 @@ pub(super) fn check(
         Some(near) => near.to_string(),
         None => match (shape_of(&manifest.model).language(), &request.source) {
             (Some(shape), Source::Pretrained(model)) => {
-                let draft = |near: FineTuning| near.draft(Overrides { method, ..request.overrides });
+                let draft = |near: FineTuning| near.draft(request.overrides);
                 FineTuning { shape, quantization: model.quantization }
                     .nearest(|near| fits(draft(near), &around, limits))
             }

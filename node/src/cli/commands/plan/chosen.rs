@@ -2,36 +2,22 @@
 
 use std::time::Duration;
 
-use driftless_presets::settings::{self, Settings};
-use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
+use driftless_presets::settings::Settings;
 use driftless_protocol::planner::{Limits, Misfit, Role, misfits, plan};
 use serde_json::{Value, json};
 
-use crate::creation::config::Overrides;
-use crate::creation::fine_tuning::FineTuning;
-use crate::creation::forecast;
-use crate::creation::request::{Request, for_estimates};
+use crate::creation::forecast::{self, Download};
+use crate::creation::request::Request;
 use crate::creation::source::Source;
 use crate::terminal::output::{Output, bytes, duration};
 
-/// The settings for a language model on a shared dataset that is large enough, unless the flags are invalid for them.
-pub(super) fn settings_of_new(request: &Request, tuned: Option<FineTuning>) -> Option<Settings> {
-    let draft = match &request.source {
-        Source::Untrained(model) if model.preset.model.is_of_texts() => {
-            let method = Some(request.method(&model.preset.model));
-            for_estimates(Overrides { method, ..request.overrides }.apply(model.preset.clone()).ok()?)
-        }
-        _ => tuned?.draft(request.overrides).ok()?,
-    };
-    let draft = Manifest { name: request.name.clone(), stop_at: Some(draft.training.budget_tokens), ..draft };
-    draft.check().ok()?;
-    let data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
-    let admission = Admission::Invitation { issuer: Default::default() };
-    Some(settings::decide(Manifest { data, admission, ..draft }, &request.requested()))
-}
-
 /// Prints what `new` chooses, unless that exceeds the peers' memory or disk. Returns it as JSON.
-pub(super) fn print_default(chosen: &Settings, limits: Limits, output: Output) -> Option<Value> {
+pub(super) fn print_default(
+    chosen: &Settings,
+    request: &Request,
+    limits: Limits,
+    output: Output,
+) -> Option<Value> {
     let Settings { manifest, method, around, worth, .. } = chosen;
     let plan = plan(manifest, around);
     let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
@@ -51,8 +37,9 @@ pub(super) fn print_default(chosen: &Settings, limits: Limits, output: Output) -
         duration(Duration::from_secs(plan.pace.seconds.ceil() as u64)),
         bytes(sent as u64),
         bytes(received as u64),
-        forecast::worth(chosen, useful_peers).map_or(String::new(), |text| format!(" {text}.")),
+        forecast::worth(chosen, request, useful_peers).map_or(String::new(), |text| format!(" {text}.")),
     ));
+    let download = Download::of(chosen).filter(|_| matches!(request.source, Source::Pretrained(_)));
     Some(json!({
         "method": method.as_str(), "batch": manifest.training.batch, "period": manifest.method.period(),
         "fragments": manifest.method.fragments(), "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(),
@@ -60,5 +47,6 @@ pub(super) fn print_default(chosen: &Settings, limits: Limits, output: Output) -
         "rounds": worth.map_or(plan.slots / plan.blobs.len() as f64, |worth| worth.rounds),
         "worth": worth.map(|worth| worth.machines), "extrapolated": worth.map(|worth| worth.is_extrapolated), "useful_peers": useful_peers,
         "voters": around.peers.voters, "contributors": plan.drawn, "worth_with_fast_voters": forecast::worth_with_fast_voters(chosen),
+        "download_seconds": download.as_ref().map(|download| download.seconds), "worth_with_download": download.map(|download| download.worth),
     }))
 }

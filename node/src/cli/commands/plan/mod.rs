@@ -5,8 +5,7 @@ mod shown;
 
 use clap::{Arg, Args};
 use driftless_compute::huggingface::Quantization;
-use driftless_presets::settings::{ExpectedPeers, LATENCY, PEERS, default_tokens};
-use driftless_presets::sizing::{self, Open};
+use driftless_presets::settings::{ExpectedPeers, LATENCY, PEERS, Settings, default_tokens};
 use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
@@ -22,17 +21,16 @@ use serde_json::json;
 use crate::bandwidth::Rate;
 use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
-use crate::creation::fine_tuning::FineTuning;
+use crate::creation::forecast;
 use crate::creation::hub::{Files, Hub};
-use crate::creation::request::{Request, for_estimates};
+use crate::creation::request::Request;
 use crate::creation::source::Source;
 use crate::creation::source::model::Untrained;
-use crate::creation::tuning;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::privacy::Terms;
 use crate::terminal::output::Output;
-use chosen::{print_default, settings_of_new};
+use chosen::print_default;
 use driftless_protocol::basics::quantity::size;
 use shown::{object, text};
 
@@ -56,12 +54,12 @@ pub(crate) struct Options {
     /// The model to train: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
     #[arg(long, default_value = "gpt:tiny")]
     pub model: String,
-    /// A training method to estimate; may be repeated [default: compare all methods; streaming-diloco with --from].
+    /// A training method to estimate; may be repeated [default: compare all methods; with --from, the choice of `new`].
     #[arg(long, value_name = "METHOD")]
     pub method: Vec<MethodName>,
-    /// Number of training peers.
-    #[arg(long, default_value_t = PEERS, value_parser = clap::value_parser!(u32).range(1..=4096))]
-    pub peers: u32,
+    /// Number of training peers [default: 4, in the session that `new` creates for an unknown number].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub peers: Option<u32>,
     /// Number of training peers that also vote [default: all, at most 16; for its own choice, `new` may take fewer].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub voters: Option<u32>,
@@ -177,7 +175,7 @@ impl Options {
             Some(model) => Source::Pretrained(model.fetch(Files::Settings, hub, None).await?),
             None => Source::Untrained(Untrained::named(&self.model, Default::default())?),
         };
-        let (period, batch, members) = (self.period, self.batch, Some(self.peers));
+        let (period, batch, members) = (self.period, self.batch, self.peers.or(Some(PEERS)));
         let budget_tokens = self.tokens.or(match &source {
             Source::Untrained(model) if model.preset.model.is_of_texts() => {
                 Some(default_tokens(&model.preset.model, None))
@@ -185,7 +183,8 @@ impl Options {
             _ => None,
         });
         let overrides = Overrides { period, batch, budget_tokens, members, ..Overrides::default() };
-        let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?);
+        let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?).without_defaults();
+        (peers.count, peers.voters) = (self.peers, self.voters);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
         peers.spread = self.spread;
         let seats = self.voters.map(|voters| voters.max(4) as u8);
@@ -197,9 +196,32 @@ impl Options {
 struct Planned {
     name: MethodName,
     manifest: Manifest,
+    around: Circumstances,
     plan: Plan,
     /// The reasons why it does not fit.
     misfits: Vec<String>,
+}
+
+impl Planned {
+    /// The estimate for what `new` decides, at the speed of the `options`.
+    fn new(settings: &Settings, options: &Options, limits: Limits) -> Result<Planned, CommandError> {
+        let mut around = circumstances(options, settings.around.tokens)?;
+        around.peers.voters = settings.around.peers.voters;
+        if options.tokens_per_second.is_some() {
+            around.steps_per_second = settings.around.steps_per_second;
+        }
+        let ByRole { contributor, voter, .. } = around.lines;
+        let slowest = [contributor.up, contributor.down, voter.up, voter.down]
+            .into_iter()
+            .filter_map(Rate::limit)
+            .min();
+        let mut manifest = settings.manifest.clone();
+        let plan = plan(&manifest, &around);
+        // The session need not admit slower links than these.
+        manifest.slowest_link = slowest.unwrap_or(manifest.slowest_link);
+        let misfits = misfits(&manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
+        Ok(Planned { name: settings.method, manifest, around, plan, misfits })
+    }
 }
 
 /// Estimates the requested methods and recommends one.
@@ -211,57 +233,31 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         .model(None)
         .map_or(options.model.clone(), |model| model.folder.display().to_string());
     let options = &Options { model, ..options.clone() };
-    let names: Vec<MethodName> = match &options.method[..] {
-        [] if tuned.is_some() => vec![tuning::METHOD],
-        [] => MethodName::general().collect(),
-        chosen => chosen.to_vec(),
+    let names: Vec<Option<MethodName>> = match &options.method[..] {
+        [] if tuned.is_some() => vec![None],
+        [] => MethodName::general().map(Some).collect(),
+        chosen => chosen.iter().copied().map(Some).collect(),
     };
-    let (mut manifests, mut impossible) = (Vec::new(), Vec::new());
-    for name in names {
-        match manifest(options, request, tuned, name) {
-            Ok(manifest) => manifests.push((name, manifest)),
-            Err(error) => impossible.push((name, error)),
+    let limits = Limits { memory: options.memory, disk: options.disk };
+    let decided =
+        |tuned, method| forecast::settings(request, tuned, Overrides { method, ..request.overrides });
+    let estimated = |tuned, method| Planned::new(&decided(tuned, method)?, options, limits);
+    let (mut planned, mut impossible) = (Vec::new(), Vec::new());
+    for name in &names {
+        match estimated(tuned, *name) {
+            Ok(one) => planned.push(one),
+            Err(error) => impossible.push((name.unwrap_or(MethodName::TernLoCo), error)),
         }
     }
-    if manifests.is_empty() {
+    if planned.is_empty() {
         return Err(impossible.remove(0).1);
     }
-    let Manifest { training, model, .. } = &manifests[0].1;
-    let tokens_per_step = f64::from(training.batch) * f64::from(model.context());
-    let steps_per_second =
-        options.tokens_per_second.map(|speed| speed / tokens_per_step).or(options.steps_per_second);
-    let options = &Options { steps_per_second, ..options.clone() };
-    let mut around = circumstances(options, training.budget_tokens)?;
-    let limits = Limits { memory: options.memory, disk: options.disk };
-    let chosen = options.method.is_empty().then(|| settings_of_new(request, tuned)).flatten();
-    if let Some(chosen) = chosen.as_ref().filter(|_| tuned.is_some()) {
-        // Fine-tuning is planned only as `new` would do it.
-        around.peers.voters = chosen.around.peers.voters;
-    }
-    let planned: Vec<Planned> = manifests
-        .into_iter()
-        .map(|(name, manifest)| {
-            let only_aggregation = Open { method: false, period: false, aggregation: true };
-            let manifest = match chosen.as_ref().filter(|_| tuned.is_some()) {
-                Some(chosen) => Manifest {
-                    slowest_link: manifest.slowest_link.min(chosen.manifest.slowest_link),
-                    ..chosen.manifest.clone()
-                },
-                None => sized(name, only_aggregation, &around, |_| Some(manifest.clone()))
-                    .map_or(manifest, |(_, sized)| sized),
-            };
-            let plan = plan(&manifest, &around);
-            let misfits = misfits(&manifest, &around, limits, &plan);
-            let misfits = misfits.iter().map(ToString::to_string).collect();
-            Planned { name, manifest, plan, misfits }
-        })
-        .collect();
-    planned.iter().for_each(|planned| output.object(&object(planned, &around)));
-    output.text(&text(options, &planned, &around));
+    planned.iter().for_each(|planned| output.object(&object(planned)));
+    output.text(&text(options, &planned));
     for (name, error) in impossible {
         output.note(&format!("note: {name} cannot be used: {error}"));
     }
-    let step = Span((1e6 / around.steps_per_second) as u64);
+    let step = Span((1e6 / planned[0].around.steps_per_second) as u64);
     for Planned { name, manifest, .. } in &planned {
         if let Some(shortened) = ShortenedPeriod::of(manifest, step) {
             output.note(&format!(
@@ -273,7 +269,9 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
-    let default = chosen.and_then(|chosen| print_default(&chosen, limits, output));
+    let has_default = options.method.is_empty() && planned[0].manifest.model.is_of_texts();
+    let default =
+        has_default.then(|| print_default(&decided(tuned, None).ok()?, request, limits, output)).flatten();
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
@@ -293,30 +291,17 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
             Ok(())
         }
         None => {
-            let Planned { name, manifest: first, misfits, .. } = &planned[0];
+            let Planned { name, manifest: first, around, misfits, .. } = &planned[0];
             let near = match tuned {
-                Some(tuned) => {
-                    tuned.nearest(|near| fits(manifest(options, request, Some(near), *name), &around, limits))
-                }
-                None => nearest(first, Some(*name), &around, limits)
+                Some(tuned) => tuned.nearest(|near| {
+                    estimated(Some(near), names[0]).is_ok_and(|near| near.misfits.is_empty())
+                }),
+                None => nearest(first, Some(*name), around, limits)
                     .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
             };
             Err(CommandError::Failed(format!("{name} does not fit: {}. {near}", misfits.join("; "))))
         }
     }
-}
-
-/// The method and manifest that `new` chooses, except for the deadline and the minimum bandwidth.
-fn sized(
-    default: MethodName,
-    open: Open,
-    around: &Circumstances,
-    draft: impl Fn(MethodName) -> Option<Manifest>,
-) -> Option<(MethodName, Manifest)> {
-    let sizing = sizing::choose(default, open, around, &draft)?;
-    let usual = draft(sizing.method)?;
-    let (deadline, slowest_link) = (usual.deadline, usual.slowest_link);
-    Some((sizing.method, Manifest { deadline, slowest_link, ..sizing.apply(usual) }))
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
@@ -342,46 +327,23 @@ fn sentence(text: &str) -> String {
     letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())
 }
 
-fn manifest(
-    options: &Options,
-    request: &Request,
-    tuned: Option<FineTuning>,
-    name: MethodName,
-) -> Result<Manifest, CommandError> {
-    let wrong = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
-    let overrides = Overrides { method: Some(name), ..request.overrides };
-    let manifest = match (tuned, &request.source) {
-        (Some(tuned), _) => tuned.draft(overrides)?,
-        (None, Source::Untrained(model)) => for_estimates(overrides.apply(model.preset.clone())?),
-        _ => return Err(wrong(&"only a model can be planned")),
-    };
-    let ByRole { contributor, voter, .. } = circumstances(options, 0)?.lines;
-    let slowest =
-        [contributor.up, contributor.down, voter.up, voter.down].into_iter().filter_map(Rate::limit).min();
-    // The session need not admit slower links than these.
-    let slowest_link = slowest.unwrap_or(manifest.slowest_link);
-    let manifest = Manifest { name: request.name.clone(), slowest_link, ..manifest };
-    manifest.check().map_err(|error| wrong(&error))?;
-    Ok(manifest)
-}
-
 fn circumstances(options: &Options, tokens: u64) -> Result<Circumstances, CommandError> {
     let steps = options.steps_per_second.unwrap_or(1.0);
     if !(1e-6..=1e6).contains(&steps) {
         return Err(CommandError::Usage("--steps-per-second must be between 0.000001 and 1000000".into()));
     }
-    let voters = options.voters.unwrap_or(options.peers.min(MAX_SEATS as u32));
-    if voters > options.peers {
+    let peers = options.peers.unwrap_or(PEERS);
+    let voters = options.voters.unwrap_or(peers.min(MAX_SEATS as u32));
+    if voters > peers {
         return Err(CommandError::Usage(format!(
-            "--voters {voters} is more than the number of peers ({})",
-            options.peers
+            "--voters {voters} is more than the number of peers ({peers})"
         )));
     }
     let line = Line { up: options.up, down: options.down };
     let voter =
         Line { up: options.voter_up.unwrap_or(line.up), down: options.voter_down.unwrap_or(line.down) };
     Ok(Circumstances {
-        peers: Peers { contributors: options.peers, voters, followers: options.followers },
+        peers: Peers { contributors: peers, voters, followers: options.followers },
         lines: ByRole::new(|role| if role == Role::Voter { voter } else { line }),
         latency: Span::millis(options.latency),
         steps_per_second: steps,

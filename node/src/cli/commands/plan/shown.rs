@@ -13,8 +13,8 @@ fn roles(around: &Circumstances) -> impl Iterator<Item = Role> {
     Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0)
 }
 
-pub(super) fn object(planned: &Planned, around: &Circumstances) -> Value {
-    let Planned { name, manifest, plan, misfits } = planned;
+pub(super) fn object(planned: &Planned) -> Value {
+    let Planned { name, manifest, around, plan, misfits } = planned;
     let role = |role: Role| {
         let needs = plan.roles.of(role);
         let (sent, received) = plan.total(role);
@@ -55,7 +55,8 @@ pub(super) fn object(planned: &Planned, around: &Circumstances) -> Value {
     })
 }
 
-pub(super) fn text(options: &Options, planned: &[Planned], around: &Circumstances) -> String {
+pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
+    let around = &planned[0].around;
     let Peers { contributors, voters, followers } = around.peers;
     let training = &planned[0].manifest.training;
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };
@@ -95,7 +96,9 @@ pub(super) fn text(options: &Options, planned: &[Planned], around: &Circumstance
         "memory",
         "disk"
     ));
-    lines.extend(planned.iter().flat_map(|planned| roles(around).map(|role| role_row(planned, role))));
+    lines.extend(
+        planned.iter().flat_map(|planned| roles(&planned.around).map(|role| role_row(planned, role))),
+    );
     lines.push(String::new());
     for Planned { name, plan, .. } in planned {
         let a_day = plan.roles.voter.disk.written_a_day;

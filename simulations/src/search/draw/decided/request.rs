@@ -133,9 +133,6 @@ impl Request {
             let base = DataFile { name: "base.safetensors".into(), length: 1 << 20, root: Hash::of(b"base") };
             draft.origin = draft.origin.with_files(None, Some(base));
         }
-        let mut extensions = draft.extensions();
-        extensions.outer_gain = self.is_crowd_of_scripts();
-        draft.set_extensions(extensions);
         draft
     }
 
@@ -143,23 +140,17 @@ impl Request {
         let method = Some(requested.method(&self.preset.model, self.is_private));
         let overrides = Overrides { method, budget_tokens: Some(tokens), ..self.overrides };
         let preset = match self.start {
-            Start::Script => external::preset(SCRIPT, overrides),
+            Start::Script => {
+                external::preset(SCRIPT, Overrides { method: self.overrides.method, ..overrides })
+            }
             Start::Pretrained => tuning::apply(overrides, self.preset.clone()),
             _ => overrides.apply(self.preset.clone()),
         };
         let (mut preset, peers) = (preset.expect("the method suits the model"), requested.peers.count());
-        if self.is_crowd_of_scripts() {
+        if self.start == Start::Script && self.overrides.method.is_none() && !self.is_private {
             preset.method = external::for_crowd(&preset.method, peers);
         }
-        if self.start == Start::Script && overrides.period.is_none() {
-            let more = if self.is_crowd_of_scripts() { external::MORE_ROUNDS } else { 1 };
-            tuning::set_period(&mut preset, tokens / more, if self.is_private { 1 } else { peers });
-        }
         preset
-    }
-
-    fn is_crowd_of_scripts(&self) -> bool {
-        self.start == Start::Script && self.overrides.method.is_none() && !self.is_private
     }
 }
 
