@@ -112,7 +112,7 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
 }
 
 #[test]
-fn only_the_default_learning_rate_of_shared_adapters_follows_the_peers() {
+fn shared_fine_tuning_has_the_crowds_method_with_any_learning_rate() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| text(&folder.path().join(name)).to_owned();
     std::fs::create_dir(at("hf")).unwrap();
@@ -120,29 +120,18 @@ fn only_the_default_learning_rate_of_shared_adapters_follows_the_peers() {
     std::fs::write(at("chats.jsonl"), chats(100)).unwrap();
     let (from, data, dir) = (at("hf"), at("chats.jsonl"), at("dir"));
     let new = ["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--print-manifest"];
-    for (flags, is_scaled) in [
-        (&["--lora=4"][..], true),
-        (&["--lora=4", "--learning-rate=2e-4"], false),
-        (&["--lora=4", "--rules=6"], false),
-        (&["--lora=4", "--private"], false),
-        (&[], false),
+    for (flags, rate, is_for_crowd) in [
+        (&["--lora=4"][..], "0.0002", true),
+        (&["--lora=4", "--learning-rate=1e-3"], "0.001", true),
+        (&["--lora=4", "--rules=6"], "0.0002", false),
+        (&["--lora=4", "--private"], "0.0002", false),
+        (&[], "0.00005", true),
     ] {
         let manifest = run([&new[..], flags].concat()).done();
-        assert_eq!(manifest.contains("[extensions.rate_scaling]"), is_scaled, "{flags:?}");
-    }
-
-    let mut creator = Running::start(
-        [&new[..8], &["--lora=4", "--forever", "--threads=1", "--listen=127.0.0.1:0"]].concat(),
-    );
-    creator.event("block");
-    let changed = run(["change", "--learning-rate=1e-4", "--dir", &dir]);
-    assert!(changed.stderr.contains("by the number of peers, up to 3 times"), "{}", changed.stderr);
-    changed.done();
-    creator.interrupt();
-    let next = ["new", "next", "--from", "tune", "--dir", &dir, "--print-manifest"];
-    for (flags, is_scaled) in [(&[][..], true), (&["--learning-rate=2e-4"], false)] {
-        let manifest = run([&next[..], flags].concat()).done();
-        assert_eq!(manifest.contains("[extensions.rate_scaling]"), is_scaled, "a successor with {flags:?}");
+        let has = ["[method.tern-loco]", "[extensions.outer_gain]"].map(|table| manifest.contains(table));
+        assert_eq!(has, [is_for_crowd; 2], "{flags:?}");
+        assert!(manifest.contains(&format!("optimizer = \"adamw\"\nlearning_rate = {rate}\n")), "{manifest}");
+        assert!(!manifest.contains("rate_scaling"), "{flags:?}");
     }
 }
 
@@ -230,6 +219,30 @@ fn plan_and_bench_take_a_pretrained_model() {
     assert!(
         misfit(&["plan", "--from", from, "--lora", "--memory", "3GB"]).contains("With --base-bits 4 it fits")
     );
+}
+
+/// Qwen3-0.6B has 2.4 GB in float32, which take 16 minutes at 20 Mbit/s. One machine trains 5M tokens in half of that.
+#[test]
+fn plan_says_when_one_machine_or_lora_is_the_better_choice() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = json!({ "model_type": "qwen3", "num_hidden_layers": 28, "hidden_size": 1024, "intermediate_size": 3072, "head_dim": 128,
+        "num_attention_heads": 16, "num_key_value_heads": 8, "vocab_size": 151_936, "max_position_embeddings": 2048,
+        "tie_word_embeddings": true });
+    std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
+    let plan = ["plan", "--from", text(folder.path()), "--peers=4", "--tokens-per-second=10000"];
+    for (flags, expected) in [
+        (&["--tokens=5M"][..], [true, false]),
+        (&["--tokens=100M"], [false, true]),
+        (&["--tokens=100M", "--lora"], [false, false]),
+    ] {
+        let said = run([&plan[..], flags].concat()).done();
+        assert!(said.contains("times as soon as one tuned machine"), "{said}");
+        assert_eq!(
+            ["One machine is the better", "with --lora"].map(|advice| said.contains(advice)),
+            expected,
+            "{said}"
+        );
+    }
 }
 
 #[test]

@@ -77,18 +77,6 @@ impl ExpectedPeers {
         }
     }
 
-    /// The same without the links and the latency that would be assumed anyway.
-    #[must_use]
-    pub fn without_defaults(mut self) -> ExpectedPeers {
-        let [up, down] = HOME.map(Rate::bytes_per_second);
-        self.voter_up.take_if(|rate| *rate == self.peer_up.unwrap_or(up));
-        self.voter_down.take_if(|rate| *rate == self.peer_down.unwrap_or(down));
-        self.peer_up.take_if(|rate| *rate == up);
-        self.peer_down.take_if(|rate| *rate == down);
-        self.latency.take_if(|latency| *latency == Span::millis(LATENCY));
-        self
-    }
-
     /// The number of training peers.
     #[must_use]
     pub fn count(&self) -> u32 {

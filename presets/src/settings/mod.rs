@@ -7,7 +7,7 @@ mod extensions;
 mod tests;
 
 use driftless_protocol::agreed::manifest::{
-    Admission, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, Preset, STRICT_RULES,
+    Admission, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, Preset,
 };
 use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::Model;
@@ -242,6 +242,11 @@ impl Requested {
         }
     }
 
+    /// Whether enough is known about the peers to change a preset for them.
+    fn has_forecast(&self, draft: &Manifest) -> bool {
+        draft.model.is_of_texts() && (self.peers.count.is_some() || self.peers.has_speed())
+    }
+
     fn has_open_period(&self) -> bool {
         self.open.period && self.overrides.period.is_none()
     }
@@ -267,10 +272,8 @@ impl Requested {
     fn search(&self, draft: Manifest, recipe: Recipe) -> Search {
         let (given, expected) = (self.overrides, self.peers.with_links(&draft));
         let peers = if recipe == Recipe::Preset { expected } else { expected.with_headroom(&draft) };
-        // Only a forecast changes a preset.
-        let is_free = recipe != Recipe::Preset || self.peers.is_given() && draft.model.is_of_texts();
-        let may_encode =
-            draft.extensions().statistics == 0 && self.rules.is_none_or(|rules| rules >= STRICT_RULES);
+        let is_free = recipe != Recipe::Preset || self.has_forecast(&draft);
+        let may_encode = draft.extensions().statistics == 0;
         let crowd = Crowd {
             around: peers.circumstances(&draft),
             counts_optimizer: self.has_overheads,
@@ -295,8 +298,7 @@ impl Requested {
 
     fn choose(&self, search: &Search) -> Manifest {
         let given = &search.given;
-        let has_forecast = self.peers.is_given() && given.model.is_of_texts();
-        if !crowd::takes_mean(given) || !(has_forecast || given.features().full_work) {
+        if !crowd::takes_mean(given) || !(self.has_forecast(given) || given.features().full_work) {
             return given.clone();
         }
         let choice = search.choose();

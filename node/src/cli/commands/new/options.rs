@@ -73,9 +73,9 @@ pub(crate) struct Options {
     /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
     /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
-    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco; muloco for tables, for
-    /// models of 50 million parameters or more, and with --private, --codec, --aggregation or
-    /// --privacy-budget; streaming-diloco for fine-tuning; the parent's method when --from names a session].
+    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. With tables, --private,
+    /// --privacy-budget, a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
+    /// method when --from names a session].
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
     pub method: Option<MethodName>,
     /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
@@ -109,8 +109,8 @@ pub(crate) struct Options {
     /// Train without an end. After the schedule, the learning rate stays at a quarter of its peak.
     #[arg(help_heading = "Training", long, conflicts_with_all = ["stop_at", "epochs"])]
     pub forever: bool,
-    /// The peak learning rate of AdamW. With tern-loco and muloco it applies to embeddings, gains and biases;
-    /// Muon's learning rate is set in the manifest, except in fine-tuning, where this value is used for both.
+    /// The peak learning rate of AdamW, or of SGD on private tables. It changes no other setting. For fine-tuning, give the rate that
+    /// suits one machine. From scratch, tern-loco and muloco apply it to embeddings, gains and biases, and Muon's rate is in the manifest.
     /// With spsa and fzoo, the learning rate of their steps.
     #[arg(help_heading = "Training", long)]
     pub learning_rate: Option<f32>,
@@ -152,11 +152,11 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub privacy: PrivacyFlags,
     /// The expected number of training peers. It is used to check that this machine and the slowest allowed link are
-    /// sufficient. For a language model, giving it or the expected links also lets the planner choose the method, period
-    /// and aggregation that you leave open [default: 4].
+    /// sufficient. For a language model, the planner chooses the open settings for this number [default: settings that suit 1 to 64
+    /// peers, with estimates for 4].
     #[arg(help_heading = "Expected peers", long, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: Option<u32>,
-    /// The expected upload bandwidth of each peer [default: 20Mbit].
+    /// The expected upload bandwidth of each peer. With a shared dataset, rounds are paced so that this link can follow [default: 20Mbit].
     #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
     pub peer_up: Option<Rate>,
     /// The expected download bandwidth of each peer [default: 100Mbit].

@@ -183,7 +183,7 @@ impl Options {
             _ => None,
         });
         let overrides = Overrides { period, batch, budget_tokens, members, ..Overrides::default() };
-        let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?).without_defaults();
+        let mut peers = ExpectedPeers::from_links(&circumstances(self, 0)?);
         (peers.count, peers.voters) = (self.peers, self.voters);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
         peers.spread = self.spread;
