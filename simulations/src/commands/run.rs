@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use driftless_output::Inputs;
 use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::{Span, Time};
 use serde_json::Value;
@@ -85,6 +86,7 @@ struct Prepared {
     about: String,
     /// The scenario's text.
     text: String,
+    inputs: Inputs,
     out: Option<PathBuf>,
 }
 
@@ -123,6 +125,7 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
         let run =
             Run { name, about, scenario: text, regions: &plan.regions, summary: &summary, world: &world };
         run.write(out, arguments.plot.is_some()).map_err(CommandError::Failed)?;
+        plan.save_manifest(out, &prepared.inputs).map_err(CommandError::Failed)?;
         eprintln!("wrote the report to {}", out.join("report.html").display());
     }
     print_summary(arguments, &world, &summary);
@@ -151,13 +154,17 @@ fn read(arguments: &Arguments, extra: &ExtraOptions, path: &Path) -> Result<Prep
     let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
     let out = arguments.out.clone().unwrap_or_else(folder);
     check_folder(&out, path, &text).map_err(CommandError::Failed)?;
-    let (plan, method) = scenario.plan_with_method().map_err(wrong)?;
-    if let Some(method) = method {
+    let (plan, chosen) = scenario.plan_with_choices().map_err(wrong)?;
+    if let Some(warning) = chosen.warning {
+        eprintln!("{warning}");
+    }
+    if let Some(method) = chosen.name {
         eprintln!("method {method} with a period of {} steps", plan.setup.manifest.method.period());
     }
     Ok(Prepared {
         plan,
         timing: scenario.timing(),
+        inputs: Inputs::new([path]).and(scenario.input_files()),
         out: Some(out),
         name: scenario.name,
         about: scenario.about,
@@ -190,6 +197,7 @@ fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, Command
         name: format!("{} peers, seed {seed}", arguments.peers),
         about: String::new(),
         text: String::new(),
+        inputs: Inputs::default(),
         out: arguments.out.clone(),
     })
 }

@@ -1,5 +1,7 @@
 //! The `cost-model` table of a scenario, which describes a model too large to simulate.
 
+use driftless_protocol::agreed::manifest::{Manifest, Preset};
+use driftless_protocol::model::Model;
 use serde::Deserialize;
 
 use super::{ScenarioError, wrong};
@@ -37,4 +39,23 @@ impl CostForm {
         })?;
         Ok(CostModel { parameters: self.parameters, losses })
     }
+}
+
+/// The preset of a GPT with about this many parameters, which is 64 times as wide as it is deep unless a named model
+/// has that size.
+pub(super) fn nominal_preset(parameters: u64, context: u32) -> Result<Preset, ScenarioError> {
+    let is_near = |model: Model| {
+        matches!(model, Model::Gpt(_)) && model.parameters().abs_diff(parameters) <= parameters / 20
+    };
+    let named = Model::NAMES.into_iter().find(|name| Model::named(name).is_ok_and(is_near));
+    let layers = (1..48).find(|layers: &u64| 12 * 64 * 64 * layers.pow(3) >= parameters).unwrap_or(48);
+    let width = (parameters / (12 * layers)).isqrt().max(1);
+    let name = named.map_or_else(|| format!("gpt:{layers}-1-{width}-{context}"), str::to_owned);
+    let mut preset =
+        Manifest::preset(&name).map_err(|error| wrong("cost-model.parameters", error.to_string()))?;
+    if let Model::Gpt(shape) = &mut preset.model {
+        // The planner must count the stand-in's tokens per step.
+        shape.context = context;
+    }
+    Ok(preset)
 }

@@ -1,27 +1,34 @@
-//! Builds a scenario's manifest: the presets of its model and method, its overrides, and then its `[session]` table.
+//! Builds a scenario's manifest as `driftless new` does: it drafts one from what is given, and [`settings::decide`] completes it.
 
-use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for, method_for, rules_for};
+use driftless_presets::defaults::{MOST_TOKENS, combine_for, deadline_for, method_for, rules_for};
 use driftless_presets::presets::Overrides;
 use driftless_presets::settings::{self, ExpectedPeers, Requested, Settings, Start};
-use driftless_presets::sizing::Open;
+use driftless_presets::tables::{self, TableRequest};
 use driftless_presets::{TermsError, step_size, tuning};
+use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Manifest, Preset, text};
-use driftless_protocol::method::{Combine, MethodName};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, EXTENSIBLE_RULES, Manifest, Preset, STRICT_RULES,
+};
+use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
 
-use super::method::{MethodChoice, circumstances, recommended};
-use super::task::Loaded;
+use super::cost::nominal_preset;
+use super::given::{refuse_conflicts, with_session, without_flags};
+use super::method::{MethodChoice, recommended};
+use super::task::{Loaded, weigh_by_rows};
 use super::{Scenario, ScenarioError, wrong};
 use crate::setup::{Lie, Setup};
 
 /// What was chosen for a scenario.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Chosen {
     /// The method's name, if it is chosen by name.
     pub name: Option<MethodName>,
     /// The planner's settings, if it chose them.
     pub settings: Option<Settings>,
+    /// What `driftless new` would warn of.
+    pub warning: Option<String>,
 }
 
 /// What the manifests of all methods have in common.
@@ -32,6 +39,7 @@ struct Draft<'a> {
     base: Manifest,
     /// The model's default hyperparameters. For a cost model, its model is a GPT of the nominal size.
     preset: Preset,
+    creator: PeerKey,
     contributors: u32,
     /// Whether any peer lies about its updates.
     has_liars: bool,
@@ -51,63 +59,58 @@ impl Scenario {
         if self.real_costs && task.is_none() {
             return Err(wrong("real-costs", "needs a dataset: add `data`"));
         }
-        if self.forecast.is_some() && self.method_choice()? != Some(MethodChoice::Auto) {
-            return Err(wrong("forecast", "applies only to method = \"auto\""));
+        let choice = self.method_choice()?;
+        if self.forecast.is_some() && choice.is_none() {
+            return Err(wrong("forecast", "needs a `method`, such as \"auto\""));
         }
-        let draft = Draft::new(self, task.as_ref(), setup)?;
+        let mut draft = Draft::new(self, task.as_ref(), setup)?;
         // A step takes longer with a larger batch. An empty one is refused later.
         let mut base = draft.base.clone();
-        let batch = self.batch.filter(|batch| *batch > 0).unwrap_or(base.training.batch);
+        let batch = self
+            .batch
+            .or(self.in_session("training.batch"))
+            .filter(|batch| *batch > 0)
+            .unwrap_or(base.training.batch);
         base.training.batch = batch;
         let mut timed =
             Setup { peers: self.with_step_times(setup, &base, batch), manifest: base, ..setup.clone() };
         self.fit_budget(&mut timed);
-        let named = |name| Ok((draft.manifest(name)?, Chosen { name, settings: None }));
-        let (manifest, chosen) = match self.method_choice()? {
-            None => named(None),
-            Some(MethodChoice::Named(name)) => named(Some(name)),
-            Some(MethodChoice::Auto) => draft.automatic(&timed),
-            Some(MethodChoice::Recommended) => {
-                let model = draft.preset.model;
-                let default =
-                    method_for(&model, &draft.overrides(None)?, self.from.is_some(), draft.is_private());
-                let nominal = |name| Ok(Manifest { model, ..draft.manifest(Some(name))? });
-                named(Some(recommended(default, &timed, nominal)?))
-            }
-        }?;
+        (draft.base.stop_at, draft.base.training.budget_tokens) =
+            (timed.manifest.stop_at, timed.manifest.training.budget_tokens);
+        let decided = |method| {
+            let mut requested = draft.requested(method, self.expected_peers(&timed))?;
+            draft.decided(requested.clone()).or_else(|error| {
+                // A value in `[session]`, such as a short `max_lag`, may rule out the crowd's method.
+                requested.open.method = false;
+                draft.decided(requested).map_err(|_| error)
+            })
+        };
+        let (manifest, chosen) =
+            match choice {
+                None => (
+                    draft.finished(&draft.with_preset(None, None)?, self.session.clone(), None)?,
+                    Chosen::default(),
+                ),
+                Some(MethodChoice::Named(name)) => decided(Some(name))?,
+                Some(MethodChoice::Auto) => decided(None)?,
+                Some(MethodChoice::Recommended) => {
+                    let default = method_for(
+                        &draft.preset.model,
+                        &self.overrides(None)?,
+                        self.from.is_some(),
+                        self.is_private(),
+                    );
+                    decided(Some(recommended(default, &timed, |name| {
+                        Ok(draft.nominal(decided(Some(name))?.0))
+                    })?))?
+                }
+            };
         (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest, batch), manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
             task.assign(&mut setup.peers, self.split, self.seed)?;
         }
         Ok(chosen)
-    }
-
-    /// What a creator would say about the peers of a setup, whose steps are timed for its manifest.
-    fn expected_peers(&self, timed: &Setup) -> ExpectedPeers {
-        if self.forecast == Some(false) {
-            return ExpectedPeers::default();
-        }
-        let Manifest { training, model, .. } = &timed.manifest;
-        let around = circumstances(timed, training.budget_tokens);
-        let (mut peers, tokens) =
-            (ExpectedPeers::from_links(&around), f64::from(training.batch) * f64::from(model.context()));
-        match self.timed_by_tokens().all(|by_tokens| by_tokens) {
-            true => peers.tokens_per_second = Some(around.steps_per_second * tokens),
-            false => peers.steps_per_second = Some(around.steps_per_second),
-        }
-        peers
-    }
-
-    /// The method's name, which may also be written as `session.method`.
-    fn method_choice(&self) -> Result<Option<MethodChoice>, ScenarioError> {
-        match (self.method, self.session.get("method").and_then(toml::Value::as_str)) {
-            (Some(_), Some(_)) => Err(wrong("method", "is also named in [session]; remove one of the two")),
-            (None, Some(name)) => {
-                name.to_owned().try_into().map(Some).map_err(|error: String| wrong("method", error))
-            }
-            (choice, None) => Ok(choice),
-        }
     }
 }
 
@@ -145,258 +148,152 @@ impl<'a> Draft<'a> {
         }
         let contributors = setup.peers.iter().filter(|peer| peer.options.contribute).count() as u32;
         let has_liars = setup.peers.iter().any(|peer| matches!(peer.lie, Some(Lie::Values(_))));
-        Ok(Draft { scenario, task, base, preset, contributors, has_liars })
+        let creator = setup.signers()[setup.peers.iter().position(|peer| peer.seat).unwrap_or(0)].key();
+        Ok(Draft { scenario, task, base, preset, creator, contributors, has_liars })
     }
 
-    fn is_private(&self) -> bool {
-        let in_session = self.scenario.session.get("data").is_some_and(|data| data.get("private").is_some());
-        self.base.data.is_private() || in_session
-    }
-
-    /// The scenario's fields that have the names of options of `driftless new`.
-    fn overrides(&self, method: Option<MethodName>) -> Result<Overrides, ScenarioError> {
-        let Scenario { period, codec, learning_rate, batch, proximal, .. } = *self.scenario;
-        let combine = self.scenario.aggregation.as_deref().map(str::parse::<Combine>).transpose();
-        let combine = combine.map_err(|error| wrong("aggregation", error.to_string()))?;
-        let members = Some(self.contributors);
-        Ok(Overrides {
-            method,
-            period,
-            codec,
-            learning_rate,
-            batch,
-            proximal,
-            combine,
-            members,
-            ..Overrides::default()
-        })
-    }
-
-    /// The hyperparameters that `driftless new` would use.
-    fn hyperparameters(&self, requested: Overrides) -> Result<Preset, TermsError> {
-        let is_tuned = self.scenario.from.is_some();
-        let preset = self.preset.clone();
-        let mut preset = if is_tuned { tuning::apply(requested, preset) } else { requested.apply(preset) }?;
-        let Some(task) = self.task else { return Ok(preset) };
-        if is_tuned
-            && requested.period.is_none()
-            && self.scenario.method_choice() != Ok(Some(MethodChoice::Auto))
-        {
-            let epoch = task.data.samples() * u64::from(preset.model.context());
-            let tokens = if self.scenario.tokens > 0 { self.scenario.tokens } else { epoch };
-            tuning::set_period(&mut preset, tokens, self.contributors);
-        }
-        Overrides { gamma: step_size::of_rows(&preset, &task.data), ..Overrides::default() }.apply(preset)
-    }
-
-    fn requested_rules(&self) -> Option<u32> {
-        self.scenario.session.get("rules")?.as_integer()?.try_into().ok()
-    }
-
-    /// The valid manifest for a method, or for the model's default method.
-    fn manifest(&self, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
-        self.finished(self.with_preset(name)?, name)
-    }
-
-    /// The session that `driftless new` would create for the peers of a setup, whose steps are timed for its manifest.
-    fn automatic(&self, timed: &Setup) -> Result<(Manifest, Chosen), ScenarioError> {
-        let (scenario, session) = (self.scenario, &self.scenario.session);
+    /// What the scenario asks of `driftless new`, with this value of `--method`.
+    fn requested(
+        &self,
+        method: Option<MethodName>,
+        peers: ExpectedPeers,
+    ) -> Result<Requested, ScenarioError> {
+        let scenario = self.scenario;
         let start = if scenario.from.is_some() {
             Start::Pretrained
         } else {
             Start::Scratch(self.preset.clone().into())
         };
-        let mut requested = Requested::new(start, self.overrides(None)?, scenario.expected_peers(timed));
-        let is_free = !session.get("method").is_some_and(toml::Value::is_table);
-        requested.open =
-            Open { method: is_free, period: is_free, aggregation: !session.contains_key("combine") };
-        (requested.rules, requested.has_pacing) = (self.requested_rules(), session.contains_key("pacing"));
-        let seats =
-            session.get("extensions").and_then(|table| table.get("seats")?.as_integer()?.try_into().ok());
-        requested.seats = seats;
+        let mut given = scenario.overrides(method)?;
+        given.batch = given.batch.or(scenario.in_session("training.batch"));
+        given.combine = given.combine.or(scenario.in_session("combine"));
+        let mut requested = Requested::new(start, given, peers);
+        (requested.rules, requested.has_pacing) = (scenario.requested_rules(), scenario.sets("pacing"));
+        requested.open.aggregation = requested.rules.is_none_or(|rules| rules >= STRICT_RULES);
+        requested.seats = scenario.in_session("extensions.seats.value");
         requested.has_overheads = scenario.real_costs || scenario.forecast == Some(false);
-        let name = Some(requested.method(&self.preset.model, self.is_private()));
-        // This refuses invalid settings, which the planner must not see.
-        let Manifest { data, slowest_link, .. } = self.manifest(name)?;
-        let mut draft = Manifest {
-            model: self.preset.model,
-            stop_at: timed.manifest.stop_at,
-            data,
-            slowest_link,
-            ..self.with_preset(name)?
-        };
-        draft.training.budget_tokens = timed.manifest.training.budget_tokens;
-        if let Committee::Elected { founder } = draft.committee
-            && !self.has_liars
-            && !draft.data.is_private()
-            && requested.rules.is_none()
-        {
-            draft.admission = Admission::Invitation { issuer: founder };
-            draft.set_owner(Some(founder));
-        }
-        let settings = settings::decide(draft, &requested);
-        let (name, manifest) =
-            (Some(settings.method), Manifest { model: self.base.model, ..settings.manifest.clone() });
-        Ok((self.finished(manifest, name)?, Chosen { name, settings: Some(settings) }))
+        Ok(requested)
     }
 
-    /// The manifest with a method's preset and the scenario's overrides.
-    fn with_preset(&self, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
-        if let Some(name) = name.filter(|name| name.is_for_silos() && !self.is_private()) {
+    /// The session that `driftless new` would create, with the `[session]` table.
+    fn decided(&self, mut requested: Requested) -> Result<(Manifest, Chosen), ScenarioError> {
+        let (scenario, given, model) = (self.scenario, requested.overrides.method, self.preset.model);
+        let table = self.base.data.schema().map(|schema| (self.table(requested.overrides), schema));
+        let name =
+            table.map_or(requested.method(&model, scenario.is_private()), |(table, _)| table.method(&model));
+        // Extensions may depend on what the planner chooses. It sees all other fields, once they are known to be valid.
+        let mut fields = scenario.session.clone();
+        fields.remove("extensions");
+        let valid = self.finished(&self.with_preset(given, Some(name))?, fields, Some(name))?;
+        let mut draft = self.nominal(valid);
+        draft.combine = scenario.in_session("combine").unwrap_or(combine_for(&draft));
+        requested.open.period = !scenario.sets_for_method(&draft, name, "period");
+        if scenario.sets_for_method(&draft, name, "codec") {
+            requested.overrides.codec = draft.method.codec();
+        }
+        let preset = Preset { model, method: draft.method.clone(), training: draft.training.clone() };
+        let warning =
+            table.and_then(|(table, schema)| table.rate_warning(&preset, schema, self.rows_per_site()));
+
+        let settings = settings::decide(draft, &requested);
+        let mut manifest = Manifest { model: self.base.model, ..settings.manifest.clone() };
+        if self.task.is_some() && scenario.split.is_some() && manifest.features().extensions {
+            weigh_by_rows(&mut manifest, self.rows_per_site());
+        }
+        let manifest = self.finished(&manifest, scenario.session.clone(), Some(name))?;
+        Ok((manifest, Chosen { name: Some(name), settings: Some(settings), warning }))
+    }
+
+    /// The manifest as the planner must see it: a cost model has its nominal size.
+    fn nominal(&self, mut manifest: Manifest) -> Manifest {
+        if self.scenario.cost_model.is_some() {
+            manifest.model = self.preset.model;
+            manifest.method.set_fragments(manifest.method.fragments().min(manifest.model.layers()));
+        }
+        manifest
+    }
+
+    fn table(&self, given: Overrides) -> TableRequest {
+        TableRequest::new(given, self.scenario.is_private(), self.scenario.requested_rules())
+    }
+
+    fn rows_per_site(&self) -> u64 {
+        self.task.map_or(0, |task| task.data.samples()).div_ceil(self.contributors.max(1).into())
+    }
+
+    /// The preset of the method `name`, with the `given` overrides.
+    fn hyperparameters(&self, given: Overrides, name: Option<MethodName>) -> Result<Preset, TermsError> {
+        let (named, usual) = (Overrides { method: name, ..given }, self.preset.clone());
+        let preset = match self.base.data.schema() {
+            Some(schema) if name.is_some() => {
+                self.table(given).preset(usual.model, schema, self.rows_per_site())
+            }
+            _ if self.scenario.from.is_some() => tuning::apply(named, usual),
+            _ => named.apply(usual),
+        }?;
+        let gamma = self.task.and_then(|task| step_size::of_rows(&preset, &task.data));
+        Overrides { gamma, ..Overrides::default() }.apply(preset)
+    }
+
+    /// The manifest with the scenario's overrides and the preset of the method `name`, which is the `given` one or the default.
+    fn with_preset(
+        &self,
+        given: Option<MethodName>,
+        name: Option<MethodName>,
+    ) -> Result<Manifest, ScenarioError> {
+        if let Some(name) = name.filter(|name| name.is_for_silos() && !self.scenario.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
         }
-        let requested = self.overrides(name)?;
-        let preset = self.hyperparameters(requested).map_err(without_flags)?;
-        let mut manifest = self.base.clone();
+        let (members, budget_tokens) = (Some(self.contributors), Some(self.base.training.budget_tokens));
+        let overrides = Overrides { members, budget_tokens, ..self.scenario.overrides(given)? };
+        let preset = self.hyperparameters(overrides, name).map_err(without_flags)?;
+        let mut manifest = Manifest { combine: overrides.combine.unwrap_or_default(), ..self.base.clone() };
         if name.is_some() {
             let usual = preset.clone().manifest(manifest.committee.clone(), manifest.data.clone());
-            manifest.deadline = deadline_for(name, DeadlineBounds::default());
+            manifest.deadline = deadline_for(given, DeadlineBounds::default());
             (manifest.heartbeat, manifest.max_contributors) = (usual.heartbeat, usual.max_contributors);
         }
-        (manifest.method, manifest.training) = (preset.method, preset.training);
-        // The budget is the scenario's, whatever the method's preset has.
-        manifest.training.budget_tokens = self.base.training.budget_tokens;
-        manifest.combine = requested.combine.unwrap_or(manifest.combine);
-        Ok(manifest)
+        if name.is_some() && !self.scenario.sets("rules") {
+            manifest.set_owner(Some(self.creator));
+            if !self.has_liars {
+                manifest.admission = Admission::Invitation { issuer: self.creator };
+            }
+        }
+        Ok(Manifest { method: preset.method, training: preset.training, ..manifest })
     }
 
-    /// Applies the `[session]` table, adds what follows from it, and checks the result.
-    fn finished(&self, mut manifest: Manifest, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
-        if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &self.scenario.cost_model) {
+    /// Applies these `fields` of the `[session]` table, adds what follows from them, and checks the result.
+    fn finished(
+        &self,
+        manifest: &Manifest,
+        fields: toml::Table,
+        name: Option<MethodName>,
+    ) -> Result<Manifest, ScenarioError> {
+        let (scenario, mut manifest) = (self.scenario, with_session(manifest, fields, name)?);
+        refuse_conflicts(&scenario.overrides(name)?, &manifest)?;
+        if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &scenario.cost_model) {
             stand_in.layers = stand_in.layers.max(manifest.method.fragments());
         }
-        let mut manifest = self.with_session(&manifest, name)?;
-        refuse_conflicts(&self.overrides(name)?, &manifest)?;
-        let is_open = |key: &str| !self.scenario.session.contains_key(key);
-
-        if name.is_some() && is_open("max_lag") {
+        let follows = |path| name.is_some() && !scenario.sets(path);
+        if follows("deadline.minimum") {
+            manifest.deadline.minimum = manifest.deadline.minimum.min(manifest.deadline.maximum);
+        }
+        if follows("max_lag") {
             manifest.max_lag = manifest.usual_max_lag();
         }
-        if name.is_some() && is_open("clip") {
-            manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
-            let is_open_session = manifest.admission == Admission::Open && manifest.extensions().full_work;
-            if is_open_session && !self.has_liars && is_open("admission") && is_open("rules") {
-                // Named voters trust the members that they admit, and those need no invitations in a simulation.
-                manifest.clip = None;
-            }
+        if follows("clip") {
+            manifest.clip = tables::update_clip(&manifest);
         }
-        if is_open("rules") {
-            // Simulated peers need no invitations, but only liars make the session one of strangers.
-            let trusted = Manifest { clip: manifest.clip.filter(|_| self.has_liars), ..manifest.clone() };
-            manifest.rules =
-                if name.is_some() || self.has_liars { rules_for(&trusted) } else { manifest.needed_rules() };
-            manifest.rules = manifest.rules.max(manifest.needed_rules());
-        }
+        manifest.rules = match scenario.in_session("rules") {
+            Some(rules) => rules,
+            None if follows("rules") => EXTENSIBLE_RULES,
+            // Only liars call for the checks of an open session.
+            None if self.has_liars => rules_for(&manifest).max(manifest.needed_rules()),
+            None if name.is_some() => rules_for(&Manifest { clip: None, ..manifest.clone() }),
+            None => manifest.needed_rules(),
+        };
         manifest.check().map_err(|error| wrong("session", error.to_string()))?;
         Ok(manifest)
-    }
-
-    /// The manifest with the fields of the `[session]` table.
-    fn with_session(&self, manifest: &Manifest, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
-        let session = |error: String| wrong("session", error);
-        let text = toml::to_string(manifest).map_err(|error| session(error.to_string()))?;
-        let mut table: toml::Table = toml::from_str(&text).map_err(|error| session(error.to_string()))?;
-        let mut fields = self.scenario.session.clone();
-        if let Some(name) = name
-            && let Some(toml::Value::Table(tables)) = fields.remove("method")
-            && let Some(toml::Value::Table(method)) = table.get_mut("method")
-        {
-            merge_hyperparameters(method, &tables, name)?;
-        }
-        merge(&mut table, &fields);
-        // Line numbers in the merged text would mean nothing to the scenario's author.
-        toml::Value::Table(table).try_into().map_err(|error| session(text::explain("", &error)))
-    }
-}
-
-/// The preset of a GPT with about this many parameters, which is 64 times as wide as it is deep unless a named model
-/// has that size.
-fn nominal_preset(parameters: u64, context: u32) -> Result<Preset, ScenarioError> {
-    let is_near = |model: Model| {
-        matches!(model, Model::Gpt(_)) && model.parameters().abs_diff(parameters) <= parameters / 20
-    };
-    let named = Model::NAMES.into_iter().find(|name| Model::named(name).is_ok_and(is_near));
-    let layers = (1..48).find(|layers: &u64| 12 * 64 * 64 * layers.pow(3) >= parameters).unwrap_or(48);
-    let width = (parameters / (12 * layers)).isqrt().max(1);
-    let name = named.map_or_else(|| format!("gpt:{layers}-1-{width}-{context}"), str::to_owned);
-    let mut preset =
-        Manifest::preset(&name).map_err(|error| wrong("cost-model.parameters", error.to_string()))?;
-    if let Model::Gpt(shape) = &mut preset.model {
-        // The planner must count the stand-in's tokens per step.
-        shape.context = context;
-    }
-    Ok(preset)
-}
-
-/// Words an error about an option of `driftless new` for a scenario's field of the same name.
-fn without_flags(error: TermsError) -> ScenarioError {
-    match error {
-        TermsError::Unused { option, reason } => wrong(&option.replace("--", ""), reason.replace("--", "")),
-        other => wrong("method", other.to_string()),
-    }
-}
-
-/// Rejects an override that `[session]` has replaced, since a sweep over it would have no effect.
-fn refuse_conflicts(requested: &Overrides, manifest: &Manifest) -> Result<(), ScenarioError> {
-    fn differs<T: PartialEq>(requested: Option<T>, found: T) -> bool {
-        requested.is_some_and(|requested| requested != found)
-    }
-    let mut method = manifest.method.clone();
-    let rate = method.learning_rate_mut().map_or(manifest.training.learning_rate, |rate| *rate);
-    requested.period.into_iter().for_each(|period| method.set_period(period));
-    let conflicts = [
-        ("period", method != manifest.method),
-        ("codec", differs(requested.codec.map(Some), manifest.method.codec())),
-        ("batch", differs(requested.batch, manifest.training.batch)),
-        ("learning-rate", differs(requested.learning_rate, rate)),
-        ("aggregation", differs(requested.combine, manifest.combine)),
-    ];
-    match conflicts.into_iter().find(|(_, differs)| *differs) {
-        Some((field, _)) => Err(wrong(field, "has another value in [session]; remove one of the two")),
-        None => Ok(()),
-    }
-}
-
-/// Applies those `[session.method.NAME]` tables to the manifest's `method` that have its algorithm's name or its own.
-/// The others are for other methods of a sweep.
-fn merge_hyperparameters(
-    method: &mut toml::Table,
-    tables: &toml::Table,
-    name: MethodName,
-) -> Result<(), ScenarioError> {
-    for (key, value) in tables {
-        if key != "one-byte" {
-            key.parse::<MethodName>().map_err(|error| wrong("session.method", error.to_string()))?;
-        }
-        if !value.is_table() {
-            return Err(wrong(&format!("session.method.{key}"), "must be a table of hyperparameters"));
-        }
-    }
-    for (algorithm, values) in method {
-        let applying =
-            [algorithm.as_str(), name.as_str()].map(|key| tables.get(key).and_then(toml::Value::as_table));
-        if let toml::Value::Table(values) = values {
-            applying.into_iter().flatten().for_each(|table| merge(values, table));
-        }
-    }
-    Ok(())
-}
-
-/// Fields of `over` take the place of those of `base`; tables are merged, but for those that choose one
-/// kind of several by their only name.
-fn merge(base: &mut toml::Table, over: &toml::Table) {
-    let only = |table: &toml::Table| (table.len() == 1).then(|| table.keys().next().cloned()).flatten();
-    for (key, value) in over {
-        match (base.get_mut(key), value) {
-            (Some(toml::Value::Table(base)), toml::Value::Table(over))
-                if only(base).is_none() || only(over).is_none() || only(base) == only(over) =>
-            {
-                merge(base, over);
-            }
-            _ => {
-                base.insert(key.clone(), value.clone());
-            }
-        }
     }
 }

@@ -1,15 +1,16 @@
 //! A scenario's method by name, and the choice of `driftless plan` among the methods.
 
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
-use driftless_protocol::method::MethodName;
+use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::planner::{
     ByRole, Circumstances, Limits, Line, Peers, Plan, Role, misfits, plan, recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde::Deserialize;
 
-use super::{ScenarioError, wrong};
+use super::{Scenario, ScenarioError, wrong};
 use crate::setup::{PeerSetup, Setup};
 
 /// The `method` of a scenario.
@@ -23,6 +24,13 @@ pub(super) enum MethodChoice {
     Recommended,
 }
 
+impl MethodChoice {
+    /// The method, if the scenario names it.
+    pub(super) fn name(self) -> Option<MethodName> {
+        if let MethodChoice::Named(name) = self { Some(name) } else { None }
+    }
+}
+
 impl TryFrom<String> for MethodChoice {
     type Error = String;
 
@@ -31,6 +39,42 @@ impl TryFrom<String> for MethodChoice {
             "auto" => Ok(MethodChoice::Auto),
             "recommended" => Ok(MethodChoice::Recommended),
             _ => name.parse().map(MethodChoice::Named).map_err(|error| format!("{error}, auto, recommended")),
+        }
+    }
+}
+
+impl Scenario {
+    /// What a creator would say about the peers of a setup, whose steps are timed for its manifest.
+    pub(super) fn expected_peers(&self, timed: &Setup) -> ExpectedPeers {
+        if self.forecast == Some(false) {
+            return ExpectedPeers::default();
+        }
+        let Manifest { training, model, .. } = &timed.manifest;
+        let around = circumstances(timed, training.budget_tokens);
+        let (mut peers, tokens) =
+            (ExpectedPeers::from_links(&around), f64::from(training.batch) * f64::from(model.context()));
+        match self.timed_by_tokens().all(|by_tokens| by_tokens) {
+            true => peers.tokens_per_second = Some(around.steps_per_second * tokens),
+            false => peers.steps_per_second = Some(around.steps_per_second),
+        }
+        peers
+    }
+
+    /// The method's name, which may also be written as `session.method`. There is none if a scenario without one trains a stand-in,
+    /// or writes out a whole method. The planner then has no part in it.
+    pub(super) fn method_choice(&self) -> Result<Option<MethodChoice>, ScenarioError> {
+        let is_real = self.model.is_some() || !self.data.is_empty();
+        let adjusts_default =
+            self.sets("method.streaming-diloco") && self.in_session::<Method>("method").is_none();
+        match (self.method, self.session.get("method").and_then(toml::Value::as_str)) {
+            (Some(_), Some(_)) => Err(wrong("method", "is also named in [session]; remove one of the two")),
+            (None, Some(name)) => {
+                name.to_owned().try_into().map(Some).map_err(|error: String| wrong("method", error))
+            }
+            (None, None) if is_real && (!self.sets("method") || adjusts_default) => {
+                Ok(Some(MethodChoice::Named(MethodName::StreamingDiLoCo)))
+            }
+            (choice, None) => Ok(choice),
         }
     }
 }
@@ -61,7 +105,7 @@ pub(super) fn recommended(
 }
 
 /// The peers as the planner sees them: each role with its slowest link, and all at the mean speed.
-pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
+fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
     let role_of = |peer: &PeerSetup| match (peer.seat, peer.options.contribute) {
         _ if peer.options.stand == Some(true) && setup.elected => Role::Voter,
         (true, _) => Role::Voter,

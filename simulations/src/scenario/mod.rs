@@ -5,6 +5,7 @@ mod changes;
 mod cost;
 #[allow(unreachable_pub)]
 mod faults;
+mod given;
 mod manifest;
 mod method;
 #[allow(unreachable_pub)]
@@ -70,7 +71,7 @@ pub struct Scenario {
     learning_rate: Option<f32>,
     proximal: Option<f32>,
     aggregation: Option<String>,
-    /// Whether `auto` knows the peers. If not, it chooses what `driftless new` does without any flag about them.
+    /// Whether the planner knows the peers. If not, it chooses what `driftless new` does without any flag about them.
     forecast: Option<bool>,
     /// Whether the optimizer, encoding, merging, averaging and control messages cost what they do on real machines.
     #[serde(default)]

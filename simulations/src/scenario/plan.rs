@@ -1,8 +1,10 @@
 //! Validates a scenario and converts it into the setup of a simulation.
 
+use std::path::Path;
+
+use driftless_output::Inputs;
 use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::basics::time::Time;
-use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{LossyPath, ON_A_LINE};
 
 use super::manifest::Chosen;
@@ -12,6 +14,7 @@ use crate::faults::Fault;
 use crate::network::Link;
 use crate::peer::SetupError;
 use crate::random::Random;
+use crate::report::write_file;
 use crate::search::Wish;
 use crate::setup::Setup;
 use crate::topology::CROWD;
@@ -40,6 +43,12 @@ impl Plan {
         }
         Ok(world)
     }
+
+    /// Writes the session's manifest into a run's `folder`, unless that would replace one of the `inputs`.
+    pub(crate) fn save_manifest(&self, folder: &Path, inputs: &Inputs) -> Result<(), String> {
+        let text = self.setup.sealed_manifest().to_toml().map_err(|error| error.to_string())?;
+        write_file(&folder.join("manifest.toml"), &text, inputs)
+    }
 }
 
 impl Scenario {
@@ -48,14 +57,10 @@ impl Scenario {
     /// # Errors
     /// A value is out of range, or the session's configuration is invalid.
     pub fn plan(&self) -> Result<Plan, ScenarioError> {
-        self.plan_with_method().map(|(plan, _)| plan)
+        self.plan_with_choices().map(|(plan, _)| plan)
     }
 
-    /// The plan, and its method's name if the scenario chooses it by name.
-    pub(crate) fn plan_with_method(&self) -> Result<(Plan, Option<MethodName>), ScenarioError> {
-        self.plan_with_choices().map(|(plan, chosen)| (plan, chosen.name))
-    }
-
+    /// The plan, and what was chosen for it.
     pub(crate) fn plan_with_choices(&self) -> Result<(Plan, Chosen), ScenarioError> {
         let count = self.peers.iter().fold(0, |sum: usize, group| sum.saturating_add(group.count));
         if !(1..=MAX_PEERS).contains(&count) {

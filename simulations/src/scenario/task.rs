@@ -1,5 +1,6 @@
 //! Reads a scenario's dataset and pretrained model, as `driftless new` reads its `--data` and `--from`.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,14 +9,16 @@ use driftless_compute::huggingface::{self, Companions};
 use driftless_compute::{Adapters, Batch, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_presets::presets::preset_of;
-use driftless_presets::tables::{self, Wanted};
+use driftless_presets::tables::{self, TableRequest, Wanted};
 use driftless_presets::tuning;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{self, DataFile, Houses, Manifest, Origin, Preset, Rows, Weight};
+use driftless_protocol::agreed::manifest::{
+    self, Admission, DataFile, Houses, Manifest, Origin, Preset, Rows, Schema, Weight,
+};
 use driftless_protocol::model::Model;
 use driftless_tables::texts::{self, Forms};
-use driftless_tables::{Wishes, describe};
+use driftless_tables::{Described, Dialect, Reading, TableError, Wishes, column_values, describe, quantiles};
 
 use super::split::Split;
 use super::{Scenario, ScenarioError, wrong};
@@ -109,7 +112,13 @@ impl Scenario {
         let wanted = wanted.transpose().map_err(of("model"))?.unwrap_or(Wanted::Linear);
         let (label, outputs, scaling) = (self.label.clone(), wanted.outputs(), wanted.scaling());
         let options = Wishes { label, outputs, scaling, ..Wishes::default() };
-        let schema = describe(&files, &options).map_err(of("data"))?.schema;
+        let Described { mut schema, rows, .. } = describe(&files, &options).map_err(of("data"))?;
+        if let Some(choice) = self.method_choice()?
+            && TableRequest::new(self.overrides(choice.name())?, self.is_private(), self.requested_rules())
+                .takes_bins(&wanted)
+        {
+            add_bins(&mut schema, &files, rows).map_err(of("data"))?;
+        }
         let model = wanted.for_table(&schema).map_err(of("model"))?;
         Ok((Manifest::preset_of_rows(model), Source::Table { files, schema }, Weights::Random))
     }
@@ -143,6 +152,31 @@ impl Scenario {
         let preset = tuning::preset(preset_of(&shape).map_err(of("from"))?);
         Ok((preset, source(files, &shape, tokenizer, joins, scratch)?, weights))
     }
+}
+
+/// Gives the numeric columns of a table with so many `rows` bins at their quantiles.
+fn add_bins(schema: &mut Schema, files: &[PathBuf], rows: u64) -> Result<(), TableError> {
+    let values = column_values(files, schema, &Reading { dialect: Dialect::Rules5, ..Reading::default() })?;
+    let numeric =
+        schema.columns.iter().zip(values).filter_map(|(column, values)| {
+            Some((column.name.clone(), quantiles(values, column.holds.scale()?)))
+        });
+    let numeric: BTreeMap<_, _> = numeric.collect();
+    driftless_tables::add_bins(schema, rows, |name| {
+        numeric[name].iter().map(|value| (*value, 1.0)).collect()
+    });
+    Ok(())
+}
+
+/// Weights each site by its samples. As in `new`, an open session counts at most ten times the creator's `rows`.
+pub(super) fn weigh_by_rows(manifest: &mut Manifest, rows: u64) {
+    let capped = u32::try_from(10 * rows).ok().filter(|_| manifest.admission == Admission::Open);
+    let (at_most, mut extensions) = (capped.unwrap_or(u32::MAX), manifest.extensions());
+    match &mut manifest.data {
+        manifest::Data::Table { rows: Rows::Houses(sites), .. } => sites.weight = Weight::Rows { at_most },
+        _ => extensions.max_site_weight = Some(at_most),
+    }
+    manifest.set_extensions(extensions);
 }
 
 /// The source of samples that have no schema. Texts in other formats are converted into `scratch`.

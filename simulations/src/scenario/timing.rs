@@ -130,7 +130,7 @@ impl Scenario {
         }
         let manifest = &mut setup.manifest;
         manifest.stop_at = None;
-        if !self.sets("training", "budget_tokens") {
+        if !self.sets("training.budget_tokens") {
             let steps = setup.peers.iter().map(|peer| peer.possible_steps(self.limit));
             // FedCompass and sites with tables count the mean of the sites' tokens.
             let counts_rounds = manifest.method.is_asynchronous() || manifest.data.houses().is_some();
@@ -150,11 +150,11 @@ impl Scenario {
         let Some(median) = steps.get(steps.len().saturating_sub(1) / 2) else { return Ok(()) };
         let shortened = ShortenedPeriod::of(&setup.manifest, *median).filter(|_| !self.allow_short_periods);
         let Some(shortened) = shortened else { return Ok(()) };
-        if self.sets("deadline", "maximum") {
-            // Timed rounds keep within the deadline by themselves, whatever period the planner expects.
-            if setup.manifest.features().timed_rounds.is_some() {
-                return Ok(());
-            }
+        // Timed rounds keep within the deadline by themselves, whatever period the planner expects.
+        if setup.manifest.features().timed_rounds.is_some() {
+            return Ok(());
+        }
+        if self.sets("deadline.maximum") {
             let reason = format!(
                 "{shortened}. Raise or remove it, shorten the period, or set `allow-short-periods = true`"
             );
@@ -162,10 +162,5 @@ impl Scenario {
         }
         setup.manifest.deadline.maximum = shortened.needed.times(2);
         Ok(())
-    }
-
-    /// Whether `[session]` has this field in this table.
-    fn sets(&self, table: &str, field: &str) -> bool {
-        self.session.get(table).is_some_and(|table| table.get(field).is_some())
     }
 }

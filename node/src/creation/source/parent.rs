@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use driftless_compute::DataError;
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Admission, Manifest};
+use driftless_protocol::agreed::manifest::{Admission, Manifest, PlannedLink};
+use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::model::Model;
+use driftless_protocol::planner::Line;
 use driftless_tables::preparation::{self, OtherSamples};
 
 use super::model::LASTING_RATE;
@@ -108,6 +111,7 @@ impl Parent {
         let mut inherited = successor::as_changed(&parent)?;
         let mut extensions = inherited.extensions();
         extensions.seats = request.seats.or(extensions.seats);
+        extensions.planned_link = planned_link(&inherited, request.peers);
         inherited.set_extensions(extensions);
         // An end that nobody asked for follows the schedule.
         let is_default = self.folder.stays_online() && parent.state.control.changed_end().is_none();
@@ -146,6 +150,20 @@ impl Parent {
             }
         }
     }
+}
+
+/// The parent's planned link, with the bandwidths that were given for the `peers`. An unlimited uplink needs none.
+fn planned_link(parent: &Manifest, mut peers: ExpectedPeers) -> Option<PlannedLink> {
+    const UNLIMITED: u64 = 1 << 40;
+    let inherited = parent.extensions().planned_link;
+    if peers.peer_up.or(peers.peer_down).is_none() || !parent.model.is_of_texts() || parent.data.is_private()
+    {
+        return inherited;
+    }
+    peers.peer_up = peers.peer_up.or(inherited.map(|link| Rate::bytes_per_second(link.up)));
+    peers.peer_down = peers.peer_down.or(inherited.map(|link| Rate::bytes_per_second(link.down)));
+    let Line { up, down } = peers.circumstances(parent).lines.contributor;
+    Some(PlannedLink::new(up.limit()?, down.limit().unwrap_or(UNLIMITED)))
 }
 
 /// Warns if the learning rate schedule has already ended.

@@ -1,40 +1,23 @@
-//! A session on a table: chooses the model, its training and its length.
+//! A session on a table: reads it, and chooses the model and the session's length.
 
 use std::path::PathBuf;
 
-use driftless_presets::settings::wait_for_sites;
-use driftless_protocol::agreed::manifest::{
-    Admission, Data, EXTENSIBLE_RULES, Manifest, Preset, Rows, STRICT_RULES, Schema,
-};
-use driftless_protocol::method::{Clip, MethodName};
-use driftless_protocol::model::Model;
+use driftless_presets::settings::{self, Start};
+use driftless_protocol::agreed::manifest::{Data, EXTENSIBLE_RULES, Manifest, Rows, STRICT_RULES, Schema};
 
 use super::default_model::default_model;
 use super::model::with_step_size;
 use super::schema::{Purpose, TableOptions, schema};
-use crate::creation::config::{Overrides, SessionConfig, TermsError, list_files};
+use crate::creation::config::{SessionConfig, TermsError, list_files};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::step_size;
-use crate::creation::tables::{self, Wanted};
+use crate::creation::tables::{self, Privacy, TableRequest, Wanted};
 use crate::engine::table::{TableReader, record_delta};
 use crate::error::CommandError;
 use crate::privacy::{Budget, Unit};
 use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
-
-/// Without an end, the learning rate schedule lasts at least this many epochs.
-const EPOCHS: u64 = 4;
-/// The period of a linear model between sites, for a numeric label and for classes.
-const LINEAR_PERIODS: [u32; 2] = [24, 6];
-/// With DP-SGD, the learning rate of a numeric label is multiplied by this. A squared error converges soon, and shorter steps average more noise.
-const NOISY_REGRESSION: f32 = 0.2;
-/// That of classes with groups is multiplied by this. Large groups are clipped at first, so a rare class's risk would not fall far enough.
-const NOISY_GROUPS: f32 = 2.5;
-/// Without noise, the learning rate of a network with bins and two classes is multiplied by this tuned factor.
-const TWO_CLASSES: f32 = 2.0;
-/// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
-const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
 /// A model whose sizes follow from a table.
 pub(crate) struct TableModel {
@@ -54,8 +37,7 @@ impl TableModel {
     ) -> Result<Draft, CommandError> {
         let (private, output) = (request.sites.are_private, creator.output);
         let is_newest = request.has_newest_rules();
-        // Bins are tuned for the sites' default optimizer, and would make a linear model's weights hard to read.
-        let takes_bins = is_newest && is_for_sites(request, *budget) && matches!(self.wanted, Wanted::Mlp(_));
+        let takes_bins = table_request(request, *budget).takes_bins(&self.wanted);
         let (mut reader, shares) =
             self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
         let mut class_shares = None;
@@ -77,8 +59,12 @@ impl TableModel {
         };
         let protects_records = budget.is_some_and(|budget| budget.unit == Unit::Record);
         let epochs = request.epochs.map(|epochs| samples.saturating_mul(epochs.into()));
-        let mut preset =
-            preset(request, model, &reader.schema, per_site.unwrap_or(samples), epochs, *budget)?;
+        let (mut table, site_rows) = (table_request(request, *budget), per_site.unwrap_or(samples));
+        table.overrides.budget_tokens = table.overrides.budget_tokens.or(epochs);
+        let mut preset = table.preset(model, &reader.schema, site_rows)?;
+        if let Some(warning) = table.rate_warning(&preset, &reader.schema, site_rows) {
+            output.note(&warning);
+        }
         if request.overrides.gamma.is_none()
             && preset.method.sends_gradients()
             && let Some(gamma) = step_size::of_rows(&preset, &reader.open(&request.data)?)
@@ -96,11 +82,15 @@ impl TableModel {
                  sites, give their number with --min-sites",
             );
         }
+        let mut requested = request.requested();
+        (requested.start, requested.overrides.method) =
+            (Start::Scratch(preset.clone().into()), Some(table.method(&model)));
         let config = SessionConfig { stop_at, ..request.config(preset, creator.signer.key())? };
         let dataset_memory = reader.memory(samples + validated);
         let mut draft = draft_with(config, reader.schema, rows, seed)?;
         draft.dataset_memory = dataset_memory;
-        wait_for_sites(&mut draft.manifest, &request.requested());
+        draft.manifest.check().map_err(TermsError::from)?;
+        draft.manifest = settings::decide(draft.manifest, &requested).manifest;
         if class_shares.is_some() {
             let mut extensions = draft.manifest.extensions();
             extensions.class_shares = class_shares;
@@ -197,9 +187,7 @@ pub(super) fn draft_with(
 ) -> Result<Draft, TermsError> {
     let mut draft = config.draft(Data::Table { schema, rows }, SessionFiles::default(), seed)?;
     let manifest = &mut draft.manifest;
-    if manifest.data.is_private() && manifest.admission != Admission::Open {
-        manifest.clip = manifest.clip.and(Some(SITE_CLIP));
-    }
+    manifest.clip = tables::update_clip(manifest);
     manifest.rules = manifest.needed_rules().max(STRICT_RULES);
     Ok(draft)
 }
@@ -217,68 +205,13 @@ pub(super) fn shared(
     })
 }
 
-/// The hyperparameters for sites with so many training `rows` each. `epochs` is the value of `--epochs` in tokens.
-fn preset(
-    request: &Request,
-    model: Model,
-    schema: &Schema,
-    rows: u64,
-    epochs: Option<u64>,
-    budget: Option<Budget>,
-) -> Result<Preset, CommandError> {
-    let (usual, mut typed) = (Manifest::preset_of_rows(model), request.overrides);
-    let is_for_sites = is_for_sites(request, budget);
-    let is_open = typed.method.is_none() && typed.codec.is_none() && request.has_newest_rules();
-    let mut long = EPOCHS.saturating_mul(rows);
-    if is_for_sites && is_open && budget.is_none() && model.layers() == 1 {
-        // Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
-        (typed.method, typed.period) = (
-            Some(MethodName::FedAvg),
-            typed.period.or(Some(LINEAR_PERIODS[usize::from(schema.outputs() > 1)])),
-        );
-        // The usual schedule suffices for about ten classes.
-        long = long.max(usual.training.budget_tokens * (schema.outputs() as u64 / 10).min(4));
-    }
-    let method = typed.method.unwrap_or(MethodName::DEFAULT);
-    let long = Some(long).filter(|tokens| *tokens > usual.training.budget_tokens);
-    let budget_tokens = typed.budget_tokens.or(epochs).or(long.filter(|_| budget.is_none()));
-    let codec = typed.codec.or(tables::site_codec(&model).filter(|_| is_for_sites && typed.method.is_none()));
-    let preset = Overrides { method: Some(method), budget_tokens, codec, ..typed }.apply(usual)?;
-    if !is_for_sites {
-        return Ok(preset);
-    }
-    let is_newest = request.has_newest_rules();
-    // A longer clipping norm adds noise as a smaller epsilon would. A part of it is free, since the bias of a rare class needs long
-    // steps to arrive.
-    let free = if schema.outputs() <= 2 { 2.0 } else { 1.0 };
-    let noise = |budget: Budget| if is_newest { (budget.terms.clip / free).max(1.0) } else { 1.0 };
-    let epsilon = budget.map(|budget| budget.terms.budget / noise(budget).powi(2));
-    let mut preset = tables::for_sites(preset, rows, epsilon);
-    if is_newest && budget.is_some_and(|budget| budget.is_clip_open) {
-        preset.training.learning_rate *= match schema.outputs() {
-            1 => NOISY_REGRESSION,
-            _ if schema.group_column().is_some() => NOISY_GROUPS,
-            _ => 1.0,
-        };
-    }
-    if is_newest && budget.is_none() {
-        if schema.outputs() == 2 && schema.has_bins() && model.layers() > 1 {
-            preset.training.learning_rate *= TWO_CLASSES;
-        }
-        return Ok(tables::with_longer_steps(preset, schema, request.sites.minimum.unwrap_or(1)));
-    }
-    Ok(preset)
-}
-
-/// Whether the session gets the optimizer for sites with their own rows.
-fn is_for_sites(request: &Request, budget: Option<Budget>) -> bool {
-    let typed = request.overrides;
-    let method = typed.method.unwrap_or(MethodName::DEFAULT);
-    let is_own_optimizer =
-        typed.learning_rate.is_some() || typed.proximal.is_some() || typed.combine.is_some();
-    let averages = matches!(method, MethodName::MuLoCo | MethodName::StreamingDiLoCo | MethodName::FedAvg);
-    request.sites.are_private
-        && averages
-        && !is_own_optimizer
-        && budget.is_none_or(|budget| budget.unit == Unit::Record)
+/// The part of a request that a table's defaults depend on.
+fn table_request(request: &Request, budget: Option<Budget>) -> TableRequest {
+    let mut table = TableRequest::new(request.overrides, request.sites.are_private, request.rules);
+    table.min_sites = request.sites.minimum.unwrap_or(1);
+    table.privacy = budget.map(|Budget { unit, terms, is_clip_open, .. }| match unit {
+        Unit::Site => Privacy::Site,
+        Unit::Record => Privacy::Record { epsilon: terms.budget, clip: terms.clip, is_clip_open },
+    });
+    table
 }

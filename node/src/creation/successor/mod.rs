@@ -10,6 +10,7 @@
 use std::path::PathBuf;
 
 use driftless_compute::shards::Index;
+use driftless_presets::settings::derive_extensions;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -214,13 +215,15 @@ pub(crate) fn create_under(
         training: inherited.training.clone(),
     })?;
     let clip = inherited.clip.or(clip_for(&options.committee, options.admission, &method));
+    // An aggregation's name does not tell the number of pieces that was chosen for it.
+    let combine = options.combine.filter(|given| given.to_string() != inherited.combine.to_string());
     let mut manifest = Manifest {
         name: options.name.clone(),
         method,
         training,
         committee: options.committee.clone(),
         admission: options.admission,
-        combine: options.combine.unwrap_or(inherited.combine),
+        combine: combine.unwrap_or(inherited.combine),
         pacing: options.pacing.unwrap_or(inherited.pacing),
         stop_at: stop_at(session, inherited, options, origin.tokens)?,
         clip,
@@ -234,25 +237,17 @@ pub(crate) fn create_under(
         manifest.rules = rules_for(&manifest);
     }
     let mut extensions = manifest.extensions();
-    extensions.forwarding &= manifest.combine.encoding().is_some();
-    let has_extensions = rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
-    extensions.fast_voters &= has_extensions && manifest.may_have_fast_voters();
-    extensions.seats.take_if(|_| !has_extensions || !matches!(manifest.committee, Committee::Elected { .. }));
-    let has_same_rounds = manifest.method == inherited.method && manifest.combine == inherited.combine;
-    extensions.fast_rounds.take_if(|_| !extensions.fast_voters || !has_same_rounds);
-    extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
-    // A learning rate that is given applies as it is.
-    extensions.rate_scaling.take_if(|_| options.overrides.learning_rate.is_some());
-    extensions.tuned_for.take_if(|_| options.overrides.learning_rate.is_some());
+    // These rounds were planned for the parent's settings.
+    extensions
+        .fast_rounds
+        .take_if(|_| manifest.method != inherited.method || manifest.combine != inherited.combine);
+    extensions.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
     // The parent has begun already.
     extensions.min_members = 0;
-    extensions.full_work &= has_extensions;
-    if !has_extensions {
-        (extensions.max_site_weight, extensions.epoch_samples) = (None, None);
-    }
-    let has_steps = options.overrides.period.is_some() || options.pacing.is_some();
-    extensions.timed_rounds.take_if(|_| has_steps || !extensions.full_work);
     manifest.set_extensions(extensions);
+    let mut under_new_rules = Manifest { rules: rules.unwrap_or(EXTENSIBLE_RULES), ..manifest.clone() };
+    derive_extensions(&mut under_new_rules);
+    manifest.set_extensions(under_new_rules.extensions());
     let mut manifest = manifest.with_rules(rules)?;
     let owner = manifest.features().extensions.then(|| creator.key());
     let mut extensions = manifest.extensions();

@@ -34,6 +34,7 @@ pub(super) struct Point {
     pub settings: Settings,
     pub marks: Vec<Mark>,
     pub folder: PathBuf,
+    inputs: Inputs,
 }
 
 /// A point with its result.
@@ -65,8 +66,11 @@ impl Point {
         let mut point = |run: usize, values: &[String]| {
             let text = grid.text(values)?;
             let scenario = Scenario::parse(&text)?.located_at(file);
-            let (plan, method) = scenario.plan_with_method()?;
-            let mut settings = settings(&Scenario::table(&text)?, &plan, method);
+            let (plan, chosen) = scenario.plan_with_choices()?;
+            if let Some(warning) = chosen.warning {
+                eprintln!("{run:04}: {warning}");
+            }
+            let mut settings = settings(&Scenario::table(&text)?, &plan, chosen.name);
             let inputs = scenario.input_files();
             if !inputs.is_empty() {
                 let hash =
@@ -75,7 +79,17 @@ impl Point {
                 settings.insert("inputs_hash".into(), hash.into());
             }
             let (name, values) = (format!("{run:04}"), values.to_vec());
-            Ok(Point { folder: out.join(&name), name, values, text, scenario, settings, marks: marks(&plan) })
+            let inputs = Inputs::new([file]).and(scenario.input_files());
+            Ok(Point {
+                inputs,
+                folder: out.join(&name),
+                name,
+                values,
+                text,
+                scenario,
+                settings,
+                marks: marks(&plan),
+            })
         };
         let named = |run: usize| {
             let values = grid.values(run);
@@ -153,6 +167,7 @@ impl Point {
         };
         self.replace(|| {
             run.write(&self.folder, false)?;
+            plan.save_manifest(&self.folder, &self.inputs)?;
             write_file(&self.folder.join(FINGERPRINT), &fingerprint, &Inputs::default())
         })
     }

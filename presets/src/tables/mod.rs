@@ -1,6 +1,8 @@
 //! Tabular data with a schema: recognizes table files, chooses their model and loads their rows for the
 //! engine.
 
+mod defaults;
+
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, RowShape, Split, Table};
@@ -9,6 +11,9 @@ use driftless_protocol::method::Method;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
 use driftless_tables::{Dialect, Reading, Repeats, Scaling, is_idx, looks_like_table};
+
+#[doc(hidden)]
+pub use defaults::{Privacy, TableRequest, update_clip};
 
 /// Default number of hidden units.
 const HIDDEN: u32 = 32;
