@@ -110,7 +110,7 @@ impl Search {
                     false => training::adjust_to_crowd(manifest, peers, steps),
                 }
             }
-            Recipe::Pretrained => fine_tuning::set_training(manifest, peers, steps),
+            Recipe::Pretrained => fine_tuning::set_training(manifest, steps),
             Recipe::Script => external::set_training(manifest, self.given.method.period()),
             Recipe::Preset => return choice,
         }

@@ -14,6 +14,8 @@ const MOST_STEPS: f64 = 30_000.0;
 const LEAST_EXCESS: f64 = 0.025;
 /// The largest sessions with which the estimate has been compared, as parameters and peers.
 const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
+/// The most trained parameters and peers with which it has been compared for fine-tuning.
+const MEASURED_TUNING: (u64, u32) = (50_000, 16);
 /// No measured session had fewer rounds than this.
 const FEWEST_ROUNDS: f64 = 100.0;
 
@@ -70,6 +72,16 @@ impl Worth {
         let delay = ((plan.pace.exchange + 0.5 / around.steps_per_second) / plan.pace.period).min(1.25);
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
+        if is_pretrained {
+            // What counts most is the number of bits per parameter that a peer sends in the whole session.
+            let (sent, coarseness) = (rounds * bits, 0.3 * bits.sqrt() / result_bits);
+            let each = 1.3 * (1.0 / sent + (0.5 + 0.5 * delay) / rounds).powf(0.65) * (1.0 + coarseness);
+            let machines = selected * plan.pace.utilization / (1.0 + 0.3 / sent + (peers - 1.0) * each);
+            let is_extrapolated = plan.parameters > MEASURED_TUNING.0
+                || plan.drawn > MEASURED_TUNING.1
+                || rounds < FEWEST_ROUNDS;
+            return Worth { machines, rounds, is_extrapolated };
+        }
         // In a large crowd, a coarse result costs less than the rounds that it saves.
         let coarseness = 0.25 * (16.0 / peers).min(1.0).sqrt() / result_bits.powf(1.6);
         // A residual holds work back for a number of rounds that is inverse to the bits.
@@ -87,13 +99,8 @@ impl Worth {
         let alone =
             alone.map(|batch| inner_cost(tokens / batch, batch, overhead)).fold(f64::INFINITY, f64::min);
         let cost = inner_cost(steps, batch, overhead) + excess * (1.0 + overhead / batch);
-        let machines = match is_pretrained {
-            // Even rare means of fine-tuned models are about as good as one of them, if they have enough bits.
-            true => (1.0 + (selected - 1.0) * alone / cost) / (1.0 + 0.5 / (rounds * bits)),
-            false => selected * alone / cost,
-        };
         Worth {
-            machines: machines * plan.pace.utilization,
+            machines: selected * plan.pace.utilization * alone / cost,
             rounds,
             is_extrapolated: !is_measured(plan.parameters, plan.drawn, rounds),
         }

@@ -49,7 +49,8 @@ pub(crate) fn one_engine_with(
     let engine =
         SimEngine::new(own.unwrap_or(&EngineKind::Cpu), &charter).map_err(|error| error.to_string())?;
     let mut worker = Worker::new(engine, &charter).map_err(|error| error.to_string())?;
-    worker.execute(Work::Reset { outer: charter.genesis_state().arrays[0].clone(), forget: true });
+    let genesis = setup.genesis(&charter).map_err(|error| error.to_string())?;
+    worker.execute(Work::Reset { outer: genesis.arrays[0].clone(), forget: true });
     let batch = u64::from(setup.manifest.training.batch);
     let per_step = batch * charter.tokens_per_sample();
     let steps = tokens / per_step;

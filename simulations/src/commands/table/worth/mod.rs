@@ -1,8 +1,13 @@
 //! `driftless-sim table worth`: how many machines a crowd is worth.
 //!
-//! That is the time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time.
+//! That is the time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. That
+//! machine is as fast as the fastest member. Only the JSON field `worth` counts machines of the members' mean speed.
 
+mod crowd;
 mod figure;
+mod fine_tuning;
+mod job;
+mod scratch;
 mod single;
 mod task;
 
@@ -18,16 +23,12 @@ use super::results::Results;
 use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::runs::Outcome;
-use single::Curve;
-use task::{Crowd, Links, RealSpeed, Task};
+use crowd::Crowd;
+use fine_tuning::FineTuning;
+use scratch::{Links, RealSpeed, Scratch, fastest_speed};
+use single::{Curve, Offsets};
+use task::Task;
 
-/// The machines that so many peers must be worth.
-const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 18.0)];
-/// The same with at least four fast lines, and with a tenth of the bandwidth.
-const FAST_GOALS: [(usize, f64); 1] = [(64, 24.0)];
-const THIN_GOALS: [(usize, f64); 2] = [(16, 5.0), (64, 5.0)];
-/// The machines that so many peers must be worth at a real speed.
-const REAL_GOALS: [(usize, f64); 3] = [(1, 0.9), (4, 3.0), (16, 6.0)];
 /// How far the planner's estimate may be from a measurement.
 const ESTIMATE: f64 = 0.25;
 
@@ -35,7 +36,7 @@ const ESTIMATE: f64 = 0.25;
 #[derive(Debug, clap::Args)]
 #[non_exhaustive]
 pub struct Arguments {
-    /// A text with at least 28 bytes for each of the model's parameters, so that nothing is seen twice
+    /// A text with at least 28 bytes for each of the model's parameters, so that nothing is seen twice; with --from, at least 1 MiB
     #[arg(long, value_name = "FILE")]
     data: PathBuf,
     /// The model, which trains on 20 tokens per parameter
@@ -57,12 +58,15 @@ pub struct Arguments {
     #[arg(long, value_name = "SHARE", default_value_t = 1.0, conflicts_with = "tokens_per_second")]
     bandwidth: f64,
     /// Measure at this real speed instead of on the scale model: the session of a plain `driftless new`, with one voter, links of 20 and
-    /// 100 Mbit/s, a round trip of 100 ms, and the costs of the optimizer, the exchanges and the messages
+    /// 100 Mbit/s, a round trip of 100 ms, and the costs of the optimizer, the exchanges and the messages. With --from, it only
+    /// replaces the job's speed
     #[arg(long, value_name = "TOKENS", conflicts_with = "rough", value_parser = clap::value_parser!(u32).range(1..))]
     tokens_per_second: Option<u32>,
     /// With --tokens-per-second, make a quarter of the peers this many times as fast as the others, with the same sum of speeds
     #[arg(long, value_name = "FACTOR", requires = "tokens_per_second", value_parser = clap::value_parser!(u32).range(1..=1000))]
     spread: Option<u32>,
+    #[command(flatten)]
+    fine_tuning: fine_tuning::Options,
     /// Set a field of the crowd's scenario, such as period=50; may be repeated
     #[arg(long, value_name = "FIELD=VALUE")]
     set: Vec<String>,
@@ -98,13 +102,11 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
     CommandError::Failed(format!("{}: {error}", path.display()))
 }
 
-/// Measures the crowds and prints their worth. With `check`, a missed goal is an error.
-///
-/// # Errors
-/// The text is too short, a setting is invalid, or a run failed.
-pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
-    let Arguments { json, threads, seeds, .. } = arguments;
-    let choice = Choice { json: *json, seeds: seeds.clone(), rows: Vec::new(), threads: *threads };
+fn task(arguments: &Arguments) -> Result<Box<dyn Task>, CommandError> {
+    let Arguments { data, fine_tuning, .. } = arguments;
+    if let Some(from) = &fine_tuning.from {
+        return Ok(Box::new(FineTuning::new(from, data, arguments.tokens_per_second, fine_tuning)?));
+    }
     if arguments.tokens_per_second.is_none() && arguments.peers.iter().any(|peers| *peers < 4) {
         return Err(CommandError::Usage("--peers must be at least 4 without --tokens-per-second".into()));
     }
@@ -118,17 +120,30 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let real = arguments
         .tokens_per_second
         .map(|speed| RealSpeed { speed: speed.into(), spread: arguments.spread.unwrap_or(1).into() });
-    let task = Task::new(&arguments.model, &arguments.data, real, links)?;
+    Ok(Box::new(Scratch::new(&arguments.model, data, real, links, arguments.rough)?))
+}
+
+/// Measures the crowds and prints their worth. With `check`, a missed goal is an error.
+///
+/// # Errors
+/// The text is too short, a setting is invalid, or a run failed.
+pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
+    let Arguments { json, threads, seeds, .. } = arguments;
+    let choice = Choice { json: *json, seeds: seeds.clone(), rows: Vec::new(), threads: *threads };
+    choice.check()?;
+    let task = &*task(arguments)?;
     let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
     let open = |path| Results::open(path).map_err(|error| failed(path, &error));
     let results = arguments.results.as_deref().map(open).transpose()?;
-    let mut curve = Curve::new(&task, &choice, results.as_ref(), arguments.tuning_halvings);
-    let progress = Progress::new(task.tokens * (arguments.peers.len() * seeds.len()) as u64);
+    let mut curve = Curve::new(task, &choice, results.as_ref(), arguments.tuning_halvings);
+    let tuned = if arguments.fine_tuning.from.is_some() { curve.tune()? } else { Offsets::default() };
+    let progress = Progress::new(task.tokens() * (arguments.peers.len() * seeds.len()) as u64);
     let crowds = run_all(&arguments.peers, &choice, &progress, |peers, seed| {
-        let crowd =
-            task.crowd(peers.into(), arguments.rough, &arguments.set, seed, results.as_ref(), &progress);
+        let crowd = task
+            .crowd(peers.into(), tuned, &arguments.set, seed)
+            .and_then(|planned| planned.run(task, &arguments.set, seed, results.as_ref(), &progress));
         let crowd = crowd.map_err(|error| format!("{peers} peers: {error}"))?;
         let Crowd { loss, tokens_of_one, settings, .. } = &crowd;
         eprintln!(
@@ -136,24 +151,19 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
         );
         Ok(crowd)
     })?;
-    let goals: &[(usize, f64)] = match links {
-        _ if real.is_some() => &REAL_GOALS,
-        Links { share: ..1.0, .. } => &THIN_GOALS,
-        Links { fast: 4.., .. } => &FAST_GOALS,
-        _ => &GOALS,
-    };
     let (mut bounds, mut points) = (Bounds::default(), Vec::new());
     for (peers, runs) in crowds {
         let of = |value: fn(&Crowd) -> f64| mean(runs.iter().map(value));
         let (loss, losses) = (of(|run| run.loss), runs.iter().map(|run| run.loss).collect::<Vec<_>>());
-        let worth = curve.tokens_to(loss)? / of(|run| run.tokens_of_one);
+        let at_mean_speed = curve.tokens_to(loss)? / of(|run| run.tokens_of_one);
+        let worth = at_mean_speed / fastest_speed(peers.into(), arguments.spread.unwrap_or(1).into());
         let (Crowd { estimate, settings, .. }, present, rounds) =
             (&runs[0], of(|run| run.present), of(|run| run.rounds));
         match json {
             true => println!(
                 "{}",
-                json!({"table": "worth", "peers": peers, "worth": worth, "present": present, "losses": losses,
-                    "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
+                json!({"table": "worth", "peers": peers, "worth": at_mean_speed, "worth_in_fastest": worth, "present": present,
+                    "losses": losses, "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
             ),
             false => println!(
                 "{peers} peers are worth {worth:.1} machines (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
@@ -163,9 +173,9 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
                 100.0 * of(|run| run.counted_share),
             ),
         }
-        for (_, goal) in goals.iter().filter(|(size, _)| *size == usize::from(peers)) {
+        for (_, goal) in task.goals().iter().filter(|(size, _)| *size == usize::from(peers)) {
             let goal = goal * arguments.goal * present / f64::from(peers);
-            bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.1}, not {goal:.1}"));
+            bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.2}, not {goal:.2}"));
         }
         if let Some(estimate) = estimate.filter(|_| !arguments.rough) {
             bounds.near(&format!("the estimate for {peers} peers"), estimate, worth, ESTIMATE * worth);
