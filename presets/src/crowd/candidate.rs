@@ -84,7 +84,8 @@ impl Search {
                 encoding.codec.encoded_len((manifest.model.parameters() / u64::from(fragments)) as usize);
             encoding.pieces = (bytes as f64 / smallest).clamp(1.0, encoding.pieces.into()) as u8;
         }
-        seats::arrange(&mut manifest, (voters < around.peers.voters).then_some(voters));
+        let fewest = self.seats.first().copied().filter(|_| self.is_for_any_crowd);
+        seats::arrange(&mut manifest, (voters < around.peers.voters).then_some(voters).or(fewest));
         // Fast voters forward the updates by themselves, and stop when they are replaced by slow ones.
         let is_automatic =
             has_fast_voters(&manifest, &Circumstances { peers: Peers { voters, ..around.peers }, ..*around });

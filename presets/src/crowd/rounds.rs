@@ -34,9 +34,8 @@ impl Search {
     /// The chosen manifest with rounds that are set by time, if it can have them.
     pub(crate) fn with_timed_rounds(&self, choice: Choice) -> Manifest {
         // Muon's formulas are for the planned rounds. Only a speed that was given tells their time.
-        let is_planned = self.recipe == Recipe::Scratch
-            && self.knows_speed
-            && !self.has_short_rounds(&choice.manifest, &choice.plan);
+        let is_short = self.has_short_rounds(&choice.manifest, &choice.plan);
+        let is_planned = self.recipe == Recipe::Scratch && self.knows_speed && !is_short;
         let Choice { manifest, around, plan, worth } = choice;
         let seconds = |plan| if is_planned { planned_seconds(plan) } else { self.least_seconds() };
         let enough = (worth.rounds * f64::from(plan.steps) / ENOUGH_ROUNDS) as u32;
@@ -44,7 +43,7 @@ impl Search {
             Recipe::Preset => self.given.method.period(),
             // A script's end may be unknown, and a single step gains nothing with its optimizer.
             Recipe::Script => 2,
-            _ if is_planned => 1,
+            _ if is_planned || is_short => 1,
             _ => enough.clamp(1, plan.steps),
         };
         let mut manifest = timed(manifest, seconds(&plan), steps);

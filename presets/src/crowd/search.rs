@@ -29,6 +29,8 @@ const LARGEST_FRAGMENT: u64 = 1 << 25;
 const MEMBERS_PER_FAST_LINE: u32 = 16;
 /// The largest batch size that a manifest allows.
 const MAX_BATCH: u64 = 1 << 20;
+/// A session for any crowd has at least this many steps in all, unless the model's usual batch size gives fewer.
+const LONE_STEPS: u64 = 1000;
 /// The fewest and the most contributors of a slot to which a larger crowd is limited.
 const SELECTED: [u32; 2] = [4, 256];
 /// Beyond this many members, most peers are not connected to a contribution's author.
@@ -216,10 +218,10 @@ impl Search {
         }
     }
 
-    /// Every batch size that leaves a peer a step.
+    /// Every batch size that leaves a peer a step, or enough steps if it may be alone.
     pub(super) fn batch_sizes(&self, point: Point) -> Vec<u32> {
-        let samples =
-            self.crowd.around.tokens / u64::from(self.given.model.context()) / u64::from(point.selected);
+        let steps = if self.is_for_any_crowd { LONE_STEPS } else { point.selected.into() };
+        let samples = self.crowd.around.tokens / u64::from(self.given.model.context()) / steps;
         match self.crowd.batch {
             true => doublings(1).take_while(|batch| u64::from(*batch) <= samples.min(MAX_BATCH)).collect(),
             false => vec![point.batch],

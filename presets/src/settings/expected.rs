@@ -29,6 +29,8 @@ const CROWD: u32 = 16;
 const HEADROOM: f64 = 5.0;
 /// Neither is needed if a peer uploads one bit per parameter within this many seconds.
 const SMALL_SECONDS: f64 = 0.2;
+/// A job cannot use a crowd that would finish before its members have uploaded this many bits per parameter.
+const CROWD_BITS: f64 = 50.0;
 
 /// What the creator has said about its peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -106,15 +108,16 @@ impl ExpectedPeers {
     pub(super) fn with_headroom(self, draft: &Manifest) -> ExpectedPeers {
         let around = self.circumstances(draft);
         let up = around.lines.contributor.up.limit();
-        if up.is_none_or(|up| draft.model.parameters() as f64 / 8.0 < SMALL_SECONDS * up as f64) {
+        let seconds_per_bit = up.map_or(0.0, |up| draft.model.parameters() as f64 / 8.0 / up as f64);
+        if seconds_per_bit < SMALL_SECONDS {
             return self;
         }
-        let fast = (!self.has_speed()).then(|| MAX_STEPS.min(HEADROOM * around.steps_per_second));
-        ExpectedPeers {
-            count: self.count.or(Some(CROWD)),
-            steps_per_second: self.steps_per_second.or(fast),
-            ..self
-        }
+        let speed = around.steps_per_second;
+        let speed = if self.has_speed() { speed } else { MAX_STEPS.min(HEADROOM * speed) };
+        let steps = around.tokens as f64 / f64::from(draft.training.batch) / f64::from(draft.model.context());
+        let is_short = steps / speed / f64::from(CROWD) < CROWD_BITS * seconds_per_bit;
+        let count = self.count.or(Some(if is_short { PEERS } else { CROWD }));
+        ExpectedPeers { count, steps_per_second: Some(speed), ..self }
     }
 
     /// The planner's input for these peers in this session, once its committee has grown.

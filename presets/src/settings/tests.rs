@@ -140,6 +140,14 @@ fn a_plain_session_of_a_large_model_is_ready_for_a_crowd_on_home_links() {
 }
 
 #[test]
+fn a_job_that_is_too_short_for_a_crowd_keeps_its_steps() {
+    let job = Job { tokens: 20_000_000, ..Job::plain(Kind::Scratch, "gpt:3-8-2048-512") };
+    let manifest = job.manifest(Overrides::default());
+    assert!(job.tokens / 512 / u64::from(manifest.training.batch) >= 1000, "{manifest:?}");
+    assert_eq!((manifest.features().tuned_for, manifest.features().seats), (Some(4), 4));
+}
+
+#[test]
 fn a_named_method_keeps_its_rule_and_its_optimizer() {
     for name in [MethodName::StreamingDiLoCo, MethodName::MuLoCo, MethodName::Co2, MethodName::SparseLoCo] {
         let mut job = Job::plain(Kind::Scratch, "gpt:2-4-512-256");
