@@ -24,15 +24,13 @@ const MANY_PASSES: f64 = 16.0;
 /// A smaller factor than this is not worth a change of plan.
 const CLEAR_GAIN: f64 = 1.15;
 
-/// What `new` decides with these `overrides` for the request's model, or for the `tuned` one, if its dataset is large enough.
-pub(crate) fn settings(
+/// The valid preset with these `overrides` for the request's model, or for the `tuned` one.
+pub(crate) fn draft(
     request: &Request,
     tuned: Option<FineTuning>,
     overrides: Overrides,
-) -> Result<Settings, CommandError> {
-    let mut requested = request.requested();
-    requested.overrides = overrides;
-    let named = |model| Overrides { method: Some(requested.method(&model, false)), ..overrides };
+) -> Result<Manifest, CommandError> {
+    let named = |model| Overrides { method: overrides.method.or(Some(request.method(&model))), ..overrides };
     let mut draft = match (tuned, &request.source) {
         (Some(tuned), _) => tuned.draft(named(preset_of(&tuned.shape.into())?.model))?,
         (None, Source::Untrained(model)) => {
@@ -41,10 +39,22 @@ pub(crate) fn settings(
         _ => return Err(CommandError::Usage("only a model can be planned".into())),
     };
     (draft.name, draft.stop_at) = (request.name.clone(), Some(draft.training.budget_tokens));
-    (draft.combine, draft.deadline) =
-        (overrides.combine.unwrap_or_default(), deadline_for(overrides.method, draft.deadline));
+    draft.combine = overrides.combine.unwrap_or_default();
+    draft.deadline = deadline_for(overrides.method, draft.deadline);
     draft.rules = draft.rules.max(draft.needed_rules());
     draft.check().map_err(|error| CommandError::Usage(error.to_string()))?;
+    Ok(draft)
+}
+
+/// What `new` decides for that draft, if its dataset is large enough.
+pub(crate) fn settings(
+    request: &Request,
+    tuned: Option<FineTuning>,
+    overrides: Overrides,
+) -> Result<Settings, CommandError> {
+    let mut requested = request.requested();
+    requested.overrides = overrides;
+    let mut draft = draft(request, tuned, overrides)?;
     if !overrides.method.is_some_and(|name| name.is_for_silos()) {
         draft.data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
     }

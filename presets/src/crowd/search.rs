@@ -16,6 +16,8 @@ const UPDATES: [u16; 14] = [768, 640, 520, 420, 336, 260, 200, 160, 116, 88, 64,
 pub(super) const RESULTS: [u16; 6] = [768, 520, 336, 200, 116, 64];
 /// Those for a script. More gain nothing, and fewer have not been tried with its optimizers.
 const SCRIPT_UPDATES: std::ops::RangeInclusive<u16> = 116..=640;
+/// The most for fine-tuning. Four peers gain nothing from more, and peers that are faster than expected would lose rounds.
+const MAX_TUNING_UPDATE: u16 = 336;
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.015;
 /// Each further faulty voter that the seats tolerate may cost this much of the worth.
@@ -31,6 +33,9 @@ const MEMBERS_PER_FAST_LINE: u32 = 16;
 const MAX_BATCH: u64 = 1 << 20;
 /// A session for any crowd has at least this many steps in all, unless the model's usual batch size gives fewer.
 const LONE_STEPS: u64 = 1000;
+/// With fewer bits per parameter in a whole session, much of the work would never leave the residuals. Such a job is over before
+/// others have downloaded its model, so it gets the finest codecs and the preset's period.
+const MIN_BITS: f64 = 3.0;
 /// The fewest and the most contributors of a slot to which a larger crowd is limited.
 const SELECTED: [u32; 2] = [4, 256];
 /// Beyond this many members, most peers are not connected to a contribution's author.
@@ -209,12 +214,22 @@ impl Search {
                 }
             }
             if point == start {
-                return self
-                    .has_short_rounds(&best.manifest, &best.plan)
-                    .then(|| self.with_short_rounds(point))
-                    .flatten()
-                    .unwrap_or(best);
+                break;
             }
+        }
+        if self.has_short_rounds(&best.manifest, &best.plan) {
+            return self.with_short_rounds(point).unwrap_or(best);
+        }
+        let bits = best.worth.rounds * point.codec.encoded_len(4096) as f64 / 512.0;
+        match self.update_bytes().next().map(ternary) {
+            Some(codec)
+                if bits < MIN_BITS && (self.is_for_any_crowd || self.recipe == Recipe::Pretrained) =>
+            {
+                let fragments = self.fragments().last().unwrap_or(1);
+                let period = self.given.method.period().max(if self.crowd.period { fragments } else { 1 });
+                self.estimate(Point { codec, combine: rules[0], fragments, ..point }, period)
+            }
+            _ => best,
         }
     }
 
@@ -247,7 +262,11 @@ impl Search {
     }
 
     pub(super) fn update_bytes(&self) -> impl Iterator<Item = u16> {
-        let is_tried = |bytes: &u16| self.recipe != Recipe::Script || SCRIPT_UPDATES.contains(bytes);
+        let is_tried = |bytes: &u16| match self.recipe {
+Recipe::Script => SCRIPT_UPDATES.contains(bytes),
+Recipe::Pretrained => *bytes <= MAX_TUNING_UPDATE,
+_ => true,
+};
         UPDATES.into_iter().filter(move |bytes| self.has_open_codec && is_tried(bytes))
     }
 

@@ -131,6 +131,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     draft.rules = draft.rules.max(draft.needed_rules());
     wait_for_sites(&mut draft, requested);
     requested.fit_period_to_length(&mut draft, recipe);
+    requested.set_momentum_of_sites(&mut draft);
 
     let search = requested.search(draft, recipe);
     let mut manifest = requested.unpinned(&search).unwrap_or_else(|| requested.choose(&search));
@@ -249,6 +250,16 @@ impl Requested {
 
     fn has_open_period(&self) -> bool {
         self.open.period && self.overrides.period.is_none()
+    }
+
+    /// Gives outer momentum to sites that fine-tune with the default method. It would amplify the noise of differential privacy.
+    fn set_momentum_of_sites(&self, draft: &mut Manifest) {
+        let is_open = self.open.method && self.overrides.method.is_none() && self.has_newest_rules();
+        let is_tuned = self.start == Start::Pretrained && draft.model.is_of_texts();
+        let applies = is_open && is_tuned && draft.data.is_private() && !self.adds_noise;
+        if let Some((_, mu)) = draft.method.nesterov_mut().filter(|(_, mu)| applies && **mu == 0.0) {
+            *mu = tuning::SITES_MOMENTUM;
+        }
     }
 
     /// Shortens the preset's period, if a short fine-tuning or script would otherwise have too few rounds.

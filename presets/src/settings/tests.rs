@@ -148,6 +148,17 @@ fn a_job_that_is_too_short_for_a_crowd_keeps_its_steps() {
 }
 
 #[test]
+fn a_job_with_very_few_rounds_gets_the_finest_codecs() {
+    let manifest =
+        Job { tokens: 300_000, ..Job::plain(Kind::Full, "gpt:3-8-2048-512") }.manifest(Overrides::default());
+    assert_eq!(
+        [manifest.method.encoding(), manifest.combine.to_string()],
+        ["ternary-768", "encoded-mean-ternary-768"]
+    );
+    assert!(manifest.method.period() <= 5, "the job has 73 steps");
+}
+
+#[test]
 fn a_named_method_keeps_its_rule_and_its_optimizer() {
     for name in [MethodName::StreamingDiLoCo, MethodName::MuLoCo, MethodName::Co2, MethodName::SparseLoCo] {
         let mut job = Job::plain(Kind::Scratch, "gpt:2-4-512-256");

@@ -276,8 +276,13 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
         planned.iter().filter(|planned| planned.misfits.is_empty() && is_suitable(planned.name)).collect();
-    let named: Vec<(&str, &Plan)> =
-        fitting.iter().map(|planned| (planned.name.as_str(), &planned.plan)).collect();
+    // A preset's measured loss holds only for its own period, so the rounds that slow links lengthen must not count.
+    let presets = fitting.iter().map(|Planned { name, manifest, around, .. }| {
+        let preset = forecast::draft(request, tuned, Overrides { method: Some(*name), ..request.overrides })?;
+        Ok((name.as_str(), plan(&Manifest { combine: manifest.combine, ..preset }, around)))
+    });
+    let presets = presets.collect::<Result<Vec<_>, CommandError>>()?;
+    let named: Vec<(&str, &Plan)> = presets.iter().map(|(name, plan)| (*name, plan)).collect();
     match recommend(&named) {
         Some(Advice { index, reason }) => {
             let name = fitting[index].name;
