@@ -16,7 +16,6 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -113,9 +112,20 @@ def worth(options: str) -> Findings:
     return worth_on(gzip.decompress(Path(DICTIONARY).read_bytes()), options)
 
 
+def python_manual() -> bytes:
+    return b"".join(map(Path.read_bytes, sorted(Path(PYTHON_MANUAL).rglob("*.txt"))))
+
+
+def worth_of_fine_tuning(base: str, options: str) -> Findings:
+    """Each model of simulations/models is fine-tuned on the text of the other."""
+    Path("base").symlink_to(ROOT / "simulations/models" / base)
+    options = f"--from=base {options}"
+    return worth(options) if base == "manual" else worth_on(python_manual(), options)
+
+
 def worth_of_llama(options: str) -> Findings:
     llama = "--check --model=llama:2-3-96-64 --peers=64 --seeds=1 --tuning-halvings=4 --goal=0.8"
-    return worth_on(b"".join(map(Path.read_bytes, sorted(Path(PYTHON_MANUAL).rglob("*.txt")))), f"{llama} {options}")
+    return worth_on(python_manual(), f"{llama} {options}")
 
 
 def slow_links() -> Findings:
@@ -211,32 +221,19 @@ def install(*more: str) -> None:
     subprocess.run([PYTHON / "pip", "install", "--quiet", "-r", requirements, *more], check=True)
 
 
-def download_smollm2() -> None:
+def download_smollm2(name: str = "SmolLM2-135M-Instruct") -> None:
     """Into the folder `model`."""
     install()
     subprocess.run(
-        [PYTHON / "hf", "download", "HuggingFaceTB/SmolLM2-135M-Instruct", "--local-dir=model", "--exclude=*/*"],
+        [PYTHON / "hf", "download", f"HuggingFaceTB/{name}", "--local-dir=model", "--exclude=*/*"],
         check=True,
     )
 
 
-def lora_peers() -> Findings:
-    """Four peers with 80 steps each must reach the loss of one with 200."""
-    download_smollm2()
-    Path("text.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:260_000])
-
-    def loss(peers: int, steps: int) -> float:
-        Path(f"{peers}.toml").write_text(
-            "name = 'lora'\nfrom = 'model'\ndata = 'text.txt'\nlora = 16\ncontext = 128\nbatch = 1\nmethod = 'auto'\n"
-            f"tokens = {128 * peers * steps}\n[network]\nlatency = '25ms'\n"
-            f"[[peers]]\ncount = {peers}\nrole = 'voter'\nstep = '2s'\nup = '20Mbit'\ndown = '100Mbit'\n"
-        )
-        return float(results(f"driftless-sim run {peers}.toml")[-1]["validation_loss"])
-
-    with ThreadPoolExecutor() as pool:
-        four, one = pool.map(loss, (4, 1), (80, 200))
-    yield Figure("loss of one peer", one)
-    yield from within("loss of four peers", four, 0, one)
+def worth_of_smollm2() -> Findings:
+    download_smollm2("SmolLM2-135M")
+    short = "--million-tokens=3 --batch=2 --validation-windows=48 --tuning-halvings=2"
+    yield from worth(f"--check --from=model --peers=4 --seeds=1 {short}")
 
 
 def hospitals() -> Findings:

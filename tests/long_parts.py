@@ -169,6 +169,23 @@ PAPERS = {
     },
 }
 
+FINE_TUNING = (
+    ("", "This crowd reaches its goal in fine-tuning on 30M tokens.", "dictionary", PYTHON_MANUAL, "--check"),
+    (
+        "-long",
+        "This crowd has its published worth in fine-tuning on 300M tokens.",
+        "dictionary",
+        PYTHON_MANUAL,
+        "--million-tokens=300 --seeds=1 --tuning-halvings=3",
+    ),
+    (
+        "-second",
+        "With a model and a text that nothing was tuned on, this crowd reaches 80% of its goal.",
+        "manual",
+        DICTIONARY,
+        "--check --goal=0.8",
+    ),
+)
 CROWDS = {
     **{f"{peers}": f"--peers={peers}" for peers in (4, 16, 64)},
     "64-fast": "--peers=64 --fast-lines=4",
@@ -215,8 +232,19 @@ WORTH = {
         )
         for peers, spread in ((4, 1), (16, 1), (1, 1), (4, 10), (16, 10))
     },
-    "lora-peers": Part(
-        "Four peers reach the loss of one in 40% of its steps. It downloads SmolLM2.", checks.lora_peers
+    **{
+        f"worth-tuning/{job}-{peers}{suffix}": Part(
+            about, partial(checks.worth_of_fine_tuning, base, f"--job={job} --peers={peers} {options}"), text
+        )
+        for job, peers in (("lora-8b", 1), ("lora-8b", 4), ("lora-8b", 16), ("full-0.6b", 1), ("full-0.6b", 4))
+        for suffix, about, base, text, options in FINE_TUNING
+        if peers > 1 or suffix != "-long"
+    },
+    "worth-tuning/smollm2": Part(
+        "With LoRA, four simulated peers are worth two machines. It downloads SmolLM2.",
+        checks.worth_of_smollm2,
+        DICTIONARY,
+        minutes=35,
     ),
 }
 

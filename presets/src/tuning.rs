@@ -19,6 +19,8 @@ const ADAPTERS_RATE: f32 = 2e-4;
 const ADAPTERS_SCALING: u16 = 3;
 /// Maximum batch size, so that a small dataset still gives enough steps.
 const BATCH: u32 = 8;
+/// The outer momentum of sites with their own data. Without it, their mean moves no further than one of them.
+pub(crate) const SITES_MOMENTUM: f32 = 0.6;
 /// Minimum number of synchronizations in a schedule, even for a small dataset.
 const EXCHANGES: u64 = 20;
 

@@ -10,6 +10,7 @@ use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan, blocked_seconds};
 
 use super::{Choice, Crowd, Recipe};
+use crate::settings::PEERS;
 
 /// The bytes per 4,096 values that are tried for updates, and for the voters' result.
 const UPDATES: [u16; 14] = [768, 640, 520, 420, 336, 260, 200, 160, 116, 88, 64, 48, 32, 16];
@@ -165,8 +166,11 @@ impl Search {
         let Search { crowd, given, .. } = self;
         let peers = crowd.around.peers;
         let voters = self.seats.first().map_or(peers.voters, |seats| peers.voters.min(*seats));
-        let is_encodable = self.is_for_any_crowd || peers.count() > voters;
-        let is_few = !self.is_for_any_crowd && peers.contributors <= FULL_MESH;
+        // Fine-tuning that is too short for more than a few peers would lose a third of its worth to the noise of a result.
+        let may_grow =
+            self.is_for_any_crowd && (self.recipe != Recipe::Pretrained || peers.contributors > PEERS);
+        let is_encodable = may_grow || peers.count() > voters;
+        let is_few = !may_grow && peers.contributors <= FULL_MESH;
         let results = match self.recipe {
             Recipe::Preset => vec![EncodedMean::default()],
             _ => RESULTS.map(|bytes| EncodedMean { codec: ternary(bytes), pieces: 16 }).to_vec(),
@@ -262,16 +266,13 @@ impl Search {
     }
 
     pub(super) fn update_bytes(&self) -> impl Iterator<Item = u16> {
-        let is_tried = |bytes: &u16| match self.recipe {
-Recipe::Script => SCRIPT_UPDATES.contains(bytes),
-Recipe::Pretrained => *bytes <= MAX_TUNING_UPDATE,
-_ => true,
-};
+        let is_tried = |bytes: &u16| self.recipe != Recipe::Script || SCRIPT_UPDATES.contains(bytes);
         UPDATES.into_iter().filter(move |bytes| self.has_open_codec && is_tried(bytes))
     }
 
     pub(super) fn codecs(&self, point: Point, rules: &[Combine]) -> Vec<Point> {
-        let codecs = || self.update_bytes().map(ternary).chain([point.codec]);
+        let is_tried = |bytes: &u16| self.recipe != Recipe::Pretrained || *bytes <= MAX_TUNING_UPDATE;
+        let codecs = || self.update_bytes().filter(is_tried).map(ternary).chain([point.codec]);
         rules
             .iter()
             .flat_map(|&combine| codecs().map(move |codec| Point { codec, combine, ..point }))

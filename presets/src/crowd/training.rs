@@ -8,7 +8,7 @@ use driftless_protocol::model::{Family, Model};
 /// The share of the budget over which the learning rate falls. A crowd has few steps, and needs most of them at the peak rate.
 const COOLDOWN: f32 = 0.4;
 /// AdamW's momentum. The delay of an exchange acts as momentum too, and the usual 0.9 would oscillate.
-pub(super) const BETA1: f32 = 0.6;
+const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;

@@ -73,10 +73,12 @@ impl Worth {
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
         if is_pretrained {
-            // What counts most is the number of bits per parameter that a peer sends in the whole session.
-            let (sent, coarseness) = (rounds * bits, 0.3 * bits.sqrt() / result_bits);
-            let each = 1.3 * (1.0 / sent + (0.5 + 0.5 * delay) / rounds).powf(0.65) * (1.0 + coarseness);
-            let machines = selected * plan.pace.utilization / (1.0 + 0.3 / sent + (peers - 1.0) * each);
+            // These are the bits per parameter that a peer sends in the whole session.
+            let sent = rounds * bits;
+            let each =
+                (0.07 + (8.0 + 2.0 * delay) / rounds + 1.8 / sent) * (1.0 + 0.15 / result_bits.powi(2));
+            let machines =
+                selected * plan.pace.utilization / (1.0 + 0.3 / sent + (peers - 1.0).powf(0.85) * each);
             let is_extrapolated = plan.parameters > MEASURED_TUNING.0
                 || plan.drawn > MEASURED_TUNING.1
                 || rounds < FEWEST_ROUNDS;

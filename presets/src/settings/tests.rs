@@ -170,3 +170,12 @@ fn a_named_method_keeps_its_rule_and_its_optimizer() {
         assert_eq!((manifest.method, manifest.training.optimizer), (paper.method, paper.training.optimizer));
     }
 }
+
+#[test]
+fn only_sites_that_fine_tune_with_the_default_method_get_a_small_outer_momentum() {
+    let job = Job { is_private: true, ..Job::plain(Kind::Lora, "gpt:2-2-64-64") };
+    for (method, expected) in [(None, 0.6), (Some(MethodName::StreamingDiLoCo), 0.0)] {
+        let mut manifest = job.manifest(Overrides { method, ..Overrides::default() });
+        assert_eq!(manifest.method.nesterov_mut().map(|(eta, mu)| (*eta, *mu)), Some((1.0, expected)));
+    }
+}

@@ -63,3 +63,18 @@ fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_only_the_runs_o
         "{second}"
     );
 }
+
+/// A step has 8,192 real tokens and 32 simulated ones, so a million tokens are 122 steps.
+#[test]
+fn a_lone_peer_fine_tunes_a_scale_model_about_as_well_as_one_machine() {
+    let words = "table worth --from models/dictionary --data ../compute/data/tinyshakespeare.txt --job full-0.6b \
+                 --million-tokens 1 --tokens-per-second 100 --batch 1 --validation-windows 50 --peers 1 --seeds 1 --json";
+    let (code, out, err) =
+        said(&sim(Path::new(env!("CARGO_MANIFEST_DIR")), &words.split(' ').collect::<Vec<_>>()));
+    assert_eq!(code, Some(0), "{err}");
+    assert!(err.contains(&format!("with {} tokens", 122 * 32)), "{err}");
+    let alone: f64 = err.split_once("one machine reaches ").unwrap().1[..6].parse().unwrap();
+    let peer = serde_json::from_str::<Value>(&out).unwrap()["losses"][0].as_f64().unwrap();
+    // The frequencies of the text's bytes alone give a loss of 3.3.
+    assert!(alone < 2.8 && (peer - alone).abs() < 0.05, "{err}");
+}
