@@ -17,8 +17,8 @@ const UPDATES: [u16; 14] = [768, 640, 520, 420, 336, 260, 200, 160, 116, 88, 64,
 pub(super) const RESULTS: [u16; 6] = [768, 520, 336, 200, 116, 64];
 /// Those for a script. More gain nothing, and fewer have not been tried with its optimizers.
 const SCRIPT_UPDATES: std::ops::RangeInclusive<u16> = 116..=640;
-/// The most for fine-tuning. Four peers gain nothing from more, and peers that are faster than expected would lose rounds.
-const MAX_TUNING_UPDATE: u16 = 336;
+/// Those for fine-tuning. Fewer lose more than their rounds gain, and more cost rounds if the peers are faster than expected.
+const TUNING_UPDATES: std::ops::RangeInclusive<u16> = 116..=336;
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.015;
 /// Each further faulty voter that the seats tolerate may cost this much of the worth.
@@ -271,7 +271,7 @@ impl Search {
     }
 
     pub(super) fn codecs(&self, point: Point, rules: &[Combine]) -> Vec<Point> {
-        let is_tried = |bytes: &u16| self.recipe != Recipe::Pretrained || *bytes <= MAX_TUNING_UPDATE;
+        let is_tried = |bytes: &u16| self.recipe != Recipe::Pretrained || TUNING_UPDATES.contains(bytes);
         let codecs = || self.update_bytes().filter(is_tried).map(ternary).chain([point.codec]);
         rules
             .iter()
