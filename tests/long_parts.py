@@ -1,5 +1,6 @@
 """The parts of `./test long`. Each has bounds of its own, or figures that the manual must agree with."""
 
+import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -48,6 +49,12 @@ def billion(peers: int, minutes: int, share: float, rounds: int, *values: str) -
     return Part(about, partial(checks.billion, peers, minutes, share, rounds, *values))
 
 
+def ignored_simulation(about: str, test: str) -> Part:
+    cargo = "cargo test --release -p driftless-sim --test worlds"
+    check = partial(run, f"{cargo} {test} -- --ignored --nocapture", folder=ROOT)
+    return Part(about, check, build=partial(subprocess.run, [*cargo.split(), "--no-run"], cwd=ROOT, check=True))
+
+
 def chaos(options: str) -> Part:
     about = "The relative goodput is at least 97%, 91% and 75%, with a failure every 60, 15 and 5 minutes."
     return Part(about, table(f"chaos {options}", r"^ +\d+ +(\d+ min) .* {synchronous}% +{goodput}%$"))
@@ -94,6 +101,14 @@ SIMULATIONS = {
         checks.billion_with_fast_links,
     ),
     "billion-256": billion(256, 7, 0.935, 190),
+    "planned-link": ignored_simulation(
+        "From 1M to 8B parameters, late peers on home links train, and sessions take their planned time within 25%.",
+        "late_friends_train_at_every_size",
+    ),
+    "no-forecast": ignored_simulation(
+        "At 124M with 4, 16 and 64 peers, a session without a forecast has at least half the rounds of one with it.",
+        "without_a_forecast_a_session_has_half",
+    ),
     "chaos/64": chaos("--peers=64"),
     **{f"chaos/256-{minutes}": chaos(f"--peers=256 --minutes={minutes}") for minutes in (60, 15, 5)},
     "slow-links": Part("Four methods reach their published losses on ADSL.", checks.slow_links),
@@ -273,6 +288,11 @@ NODES = {
     "crowd": Part(
         "24 processes with an encoded mean stay within a tenth of their planned traffic, and survive a killed voter.",
         command("driftless-measure crowd", r"^a (\w+ \w+) {measured} kB per slot, planned {planned}"),
+        "root ip tc",
+    ),
+    "late-friends": Part(
+        "Three processes on slow links join late and are counted, and the session takes its planned time within 25%.",
+        command("driftless-measure late-friends"),
         "root ip tc",
     ),
     "fast-lines": Part(

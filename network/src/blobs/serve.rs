@@ -111,7 +111,9 @@ async fn answer_get(
     };
     let Some(share) = share else { return reply(send, Reply::Busy).await };
     let store = inner.store_with(&get.root);
-    let page = matches!(share, Share::Stranger(_)) || !Arc::ptr_eq(&store, &inner.store);
+    let page = matches!(share, Share::Stranger(_))
+        || inner.uplink.is_last(&peer)
+        || !Arc::ptr_eq(&store, &inner.store);
     let blob = match blocking(move || store.open_blob(&get.root)).await {
         Ok(blob) => blob,
         Err(StoreError::NotFound { .. }) => return reply(send, Reply::NotFound).await,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use driftless_protocol::Hash;
 use driftless_protocol::session::Priorities;
+use driftless_protocol::{Hash, PeerKey};
 use quinn::Connection;
 use tokio::sync::Notify;
 
@@ -39,7 +39,7 @@ pub(crate) enum Priority {
 pub(crate) enum Kind {
     /// A contribution, for a mirror or a peer that requested it.
     Contribution,
-    /// A page, or anything for a non-member.
+    /// A page, or anything for a non-member or a straggler.
     Page,
 }
 
@@ -107,6 +107,11 @@ impl Uplink {
     /// The priority of a contribution.
     pub(crate) fn priority_of(&self, root: &Hash) -> u64 {
         self.lock().priorities.of(root)
+    }
+
+    /// Whether a member's downloads come after all others.
+    pub(crate) fn is_last(&self, peer: &PeerKey) -> bool {
+        self.lock().priorities.is_last(peer)
     }
 
     /// An upload of `root` over a connection begins.

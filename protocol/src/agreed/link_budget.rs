@@ -2,7 +2,7 @@
 //! rule depends on them.
 
 use super::limits::seeded_copies;
-use super::manifest::{Manifest, PlannedLink};
+use super::manifest::{Manifest, PlannedLink, TimedRounds};
 use super::membership::ControlPage;
 use crate::basics::time::Span;
 
@@ -12,6 +12,8 @@ pub(crate) const CATCH_UP_SPEED: u64 = 3;
 pub(crate) const MAX_MISSED: u16 = 2;
 /// A result reaches all peers in about this many times its transfer time.
 pub(crate) const SWARM_TRANSFERS: u64 = 3;
+/// A creator's first round lasts this many times as long while it is alone, since most peers join at the start.
+const OPENING_ROUNDS: u64 = 4;
 /// With `forwarding`, a contributor uploads its update to this many voters.
 const FORWARDERS: u64 = 2;
 
@@ -26,7 +28,7 @@ pub(crate) struct Load {
 impl Load {
     /// The members that are present in a state.
     pub(crate) fn of(control: &ControlPage) -> Load {
-        let present = control.members.iter().filter(|member| member.missed[0] <= MAX_MISSED);
+        let present = control.members.iter().filter(|member| member.missed.first() <= Some(&MAX_MISSED));
         let members = present.count().max(1) as u64;
         let voters = (control.seats.len() as u64).clamp(1, members);
         Load { members, voters, has_fast_voters: control.has_fast_voters() }
@@ -70,13 +72,24 @@ impl LinkBudget {
     }
 
     /// The least length of a timed round. It counts only the payload on a member's own link, so members that wait for each other's
-    /// updates take longer anyway. A lone member leaves room for a joiner, which it cannot see while that downloads the model.
-    pub(crate) fn least_round(&self, load: Load) -> Span {
-        let (up, down) = match load.members {
-            1 => (self.followed_bytes(load) * CATCH_UP_SPEED, self.followed_bytes(load) * CATCH_UP_SPEED),
-            _ => self.member_bytes(load),
-        };
-        self.time(up, down)
+    /// updates take longer anyway. A lone member leaves room for a joiner, which it cannot see while that downloads the model,
+    /// unless a `session` of this length would then have too few rounds.
+    pub(crate) fn least_round(&self, load: Load, session: Span) -> Span {
+        let (up, down) = self.member_bytes(load);
+        let alone =
+            self.one_copy(load).times(CATCH_UP_SPEED).min(Span(session.0 / TimedRounds::WANTED_ROUNDS));
+        if load.members == 1 { alone } else { self.time(up, down) }
+    }
+
+    /// The time in which one peer sends another the blocks of a round.
+    pub(crate) fn one_copy(&self, load: Load) -> Span {
+        self.time(self.followed_bytes(load), self.followed_bytes(load))
+    }
+
+    /// The least length of the timed round that is open in a state.
+    pub(crate) fn open_round(&self, control: &ControlPage, session: Span) -> Span {
+        let is_opening = control.members.len() == 1 && control.closed.contains(&0);
+        self.least_round(Load::of(control), session).times(if is_opening { OPENING_ROUNDS } else { 1 })
     }
 
     /// The length of a round in which the contributors also upload this many `copies` of its blocks to other peers, each of which

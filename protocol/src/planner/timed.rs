@@ -26,7 +26,8 @@ pub(super) fn steps(
         voters: peers.voters.into(),
         has_fast_voters: has_fast_voters(manifest, around),
     };
-    let carried = LinkBudget::new(manifest, lengths).map_or(Span::ZERO, |budget| budget.least_round(load));
+    let carried =
+        LinkBudget::new(manifest, lengths).map_or(Span::ZERO, |budget| budget.least_round(load, session));
     let least = rounds.length(Span(step as u64), session).max(carried);
     let wanted = (least.0 as f64 / step).round().max((cycle * steps_per_second).ceil());
     // A lease has to hold a round's steps, and those that are taken until its first update is counted.

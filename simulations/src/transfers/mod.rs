@@ -115,9 +115,7 @@ impl World {
         let Transfer { from, to, life, root, .. } = transfer;
         self.transfers.coming.insert((to, life, root));
         if self.transfers.flows.are_limited(from, to) {
-            // As in `node`, members are served first.
-            let turn =
-                if self.topology.is_follower_in_crowd(to) { u64::MAX } else { self.priority(from, &root) };
+            let turn = self.priority(&transfer);
             let offered = transfer.push.map(|_| self.now);
             let route = Route { from, to, path: self.network.path(from, to), turn, offered };
             let carried = Carried { transfer, began: self.now, length };
@@ -130,13 +128,21 @@ impl World {
         }
     }
 
-    /// The priority that a sender gives to a blob. Its priorities change only with an input.
-    fn priority(&mut self, sender: usize, root: &Hash) -> u64 {
+    /// The priority that a sender gives to a transfer. Its priorities change only with an input.
+    fn priority(&mut self, &Transfer { from: sender, to, root, push, .. }: &Transfer) -> u64 {
+        // As in `node`, members are served first.
+        let key = self.peers[to].key;
+        let is_joining =
+            self.charter.features.planned_link.is_some() && !self.certified().control.has_part(&key);
+        if is_joining || self.topology.is_follower_in_crowd(to) {
+            return u64::MAX;
+        }
         let (peer, known) = (&self.peers[sender], &mut self.transfers.priorities[sender]);
         let version = (peer.life, peer.inputs);
         known.take_if(|(read, _)| *read != version);
         let read = || (version, peer.session().map(Session::priorities).unwrap_or_default());
-        known.get_or_insert_with(read).1.of(root)
+        let (_, priorities) = known.get_or_insert_with(read);
+        if push.is_none() && priorities.is_last(&key) { u64::MAX } else { priorities.of(&root) }
     }
 
     /// Changes a peer's bandwidth.

@@ -42,6 +42,7 @@ mod overlap; // rounds that hide an exchange
 mod own_data; // datasets, splits and pretrained models in scenarios
 mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells
+mod planned_link; // late joiners and slow links at real sizes
 mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
 mod recovery; // rollbacks, forks, and voters that switch off

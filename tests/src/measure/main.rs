@@ -9,6 +9,7 @@ mod bytes;
 mod cluster;
 mod crowd;
 mod fast_lines;
+mod late_friends;
 mod limits;
 mod links;
 mod machines;
@@ -34,6 +35,7 @@ enum Measurement {
     Links(links::Arguments),
     Crowd(crowd::Arguments),
     FastLines(fast_lines::Arguments),
+    LateFriends(late_friends::Arguments),
     Throttled(throttled::Arguments),
     Machines(machines::Arguments),
     Bytes(bytes::Arguments),
@@ -50,6 +52,7 @@ fn main() -> ExitCode {
         Measurement::Links(arguments) => links::run(arguments),
         Measurement::Crowd(arguments) => crowd::run(arguments),
         Measurement::FastLines(arguments) => fast_lines::run(arguments),
+        Measurement::LateFriends(arguments) => late_friends::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Machines(arguments) => machines::run(arguments),
         Measurement::Bytes(arguments) => bytes::run(arguments),

@@ -104,7 +104,7 @@ pub struct TimedRounds {
 
 impl TimedRounds {
     /// A short session has shorter rounds than `time`, so that it has about this many if its exchanges allow, ...
-    const WANTED_ROUNDS: u64 = 100;
+    pub(crate) const WANTED_ROUNDS: u64 = 100;
     /// ... and fewer than `steps` if it would otherwise not even have this many.
     const MIN_ROUNDS: u64 = 20;
     /// That never lowers `steps` below this.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Collect;
-use crate::agreed::block::{Block, Height};
+use crate::agreed::block::{Block, Height, Item};
 use crate::agreed::link_budget::{CATCH_UP_SPEED, LinkBudget, Load};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
@@ -26,6 +26,8 @@ const MAX_CATCH_UPS: u32 = 2;
 const RELIABLE_ROUNDS: u32 = 8;
 /// The most peers that get time at once, which bounds what false reports can cost.
 const MAX_SERVED: usize = 64;
+/// The same for results, which peers pass on to each other.
+const MAX_SEEDED: usize = 8;
 
 /// The connected peers that have fallen behind.
 #[derive(Debug, Default)]
@@ -51,14 +53,14 @@ struct Trial {
     began: Time,
     /// The closings that it lacked then.
     lag: u64,
-    needs_snapshot: bool,
+    /// Whether it gets twice the time, because it has gained little. Its sources serve it only while their uplinks are idle.
+    is_doubled: bool,
 }
 
 impl Laggard {
     /// The copies of each block for which it gets time. One that has fallen behind twice would do so again without any.
     fn copies(&self) -> u64 {
         match self.trial {
-            _ if self.is_too_slow => 0,
             Some(_) if self.falls <= MAX_CATCH_UPS => CATCH_UP_SPEED,
             _ => (self.falls >= MAX_CATCH_UPS).into(),
         }
@@ -79,10 +81,18 @@ impl Backpressure {
 
     /// The length of a round that serves the peers that have fallen behind, if any get time.
     fn round(&self, cx: &Context, budget: &LinkBudget) -> Option<Span> {
-        let served = self.peers.iter().filter(|(key, _)| counted_rounds(cx, key) == 0);
-        let copies = served.map(|(_, peer)| peer.copies()).filter(|copies| *copies > 0).take(MAX_SERVED);
+        let (load, served) =
+            (Load::of(&cx.state.control), self.peers.iter().filter(|(key, _)| counted_rounds(cx, key) == 0));
+        // If most peers gain nothing, the links of their sources are the likelier cause.
+        let serves_all = served.clone().filter(|(_, peer)| peer.is_too_slow).count() as u64 > load.members;
+        let served = served.filter(|(_, peer)| serves_all || !peer.is_too_slow);
+        let is_doubled = served
+            .clone()
+            .any(|(_, peer)| peer.falls <= MAX_CATCH_UPS && peer.trial.is_some_and(|trial| trial.is_doubled));
+        let most = if cx.charter.manifest.combine.encoding().is_some() { MAX_SEEDED } else { MAX_SERVED };
+        let copies = served.map(|(_, peer)| peer.copies()).filter(|copies| *copies > 0).take(most);
         let speed = copies.clone().max()?;
-        Some(budget.serving_round(Load::of(&cx.state.control), copies.sum(), speed))
+        Some(budget.serving_round(load, copies.sum(), speed).times(1 + u64::from(is_doubled)))
     }
 
     /// The earliest time of the next closing.
@@ -96,7 +106,7 @@ impl Backpressure {
         let round = self.round(cx, budget).unwrap_or_default().max(budget.exchanges(load));
         let blocks = Span(round.times(TRIAL_BLOCKS).0 / cx.charter.lengths.len() as u64);
         // The blocks that are made during the download come on top of it.
-        let snapshots = if trial.needs_snapshot { 2 } else { 0 };
+        let snapshots = if trial.lag > cx.ground().longest_gap() { 2 } else { 0 };
         let peers = self.peers.len().min(MAX_SERVED) as u64;
         trial.began + blocks.max(MIN_TRIAL) + budget.snapshot_time(load, peers).times(snapshots)
     }
@@ -110,24 +120,33 @@ impl Backpressure {
         key: PeerKey,
         height: Height,
     ) -> bool {
-        let (lag, under_way) = (self.lag(height), cx.charter.manifest.overlapping_slots() as u64);
-        if lag <= 1 || counted_rounds(cx, &key) > 0 {
-            self.peers.entry(key).and_modify(|peer| peer.trial = None);
-            return false;
-        }
+        let (lag, is_member) = (self.lag(height), cx.state.control.member(&key).is_some());
+        // A joiner must reach the head to be admitted.
+        let has_arrived = lag <= is_member.into() || counted_rounds(cx, &key) > 0;
         let last = self.peers.get(&key).and_then(|peer| peer.trial);
-        if last.is_some_and(|trial| now < self.trial_end(cx, budget, trial)) {
+        if !has_arrived && last.is_some_and(|trial| now < self.trial_end(cx, budget, trial)) {
             return false;
         }
-        if lag <= under_way && height > 0 {
-            self.peers.entry(key).and_modify(|peer| peer.trial = None);
+        // These blocks may be under way to a peer that keeps up.
+        let usual = if is_member || last.is_some() {
+            cx.charter.manifest.overlapping_slots() as u64
+        } else {
+            height.min(1)
+        };
+        if has_arrived || lag <= usual {
+            self.end_trial(&key);
             return false;
         }
         let peer = self.peers.entry(key).or_default();
-        let needs_snapshot = cx.height().saturating_sub(height) > cx.ground().longest_gap();
-        peer.trial = Some(Trial { began: now, lag, needs_snapshot });
+        let is_doubled = last.is_some_and(|trial| trial.is_doubled || lag + TRIAL_BLOCKS / 2 > trial.lag);
+        peer.trial = Some(Trial { began: now, lag, is_doubled });
         peer.falls = peer.falls.saturating_add(last.is_none().into());
-        last.is_some_and(|trial| lag > trial.lag) && !std::mem::replace(&mut peer.is_too_slow, true)
+        last.is_some_and(|trial| trial.is_doubled && lag >= trial.lag)
+            && !std::mem::replace(&mut peer.is_too_slow, true)
+    }
+
+    fn end_trial(&mut self, key: &PeerKey) {
+        self.peers.entry(*key).and_modify(|peer| peer.trial = None);
     }
 }
 
@@ -146,6 +165,11 @@ impl Collect {
     pub fn pace_after(&mut self, now: Time, cx: &mut Context, block: &Block) {
         if cx.charter.link_budget.is_none() {
             return;
+        }
+        for item in &block.items {
+            if let Item::Join(join) = item {
+                self.backpressure.end_trial(&join.by);
+            }
         }
         let Backpressure { closings, latest, peers } = &mut self.backpressure;
         let counting = block.closings().filter(|closing| !closing.counted.is_empty());

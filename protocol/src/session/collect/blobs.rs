@@ -55,6 +55,12 @@ impl Blobs {
         useless.map(|(root, _)| root).collect()
     }
 
+    /// Gives up a fetch, so that other sources can be asked.
+    pub fn cancel(&mut self, cx: &mut Context, root: Hash) {
+        self.fetching.remove(&root);
+        cx.outputs.push_back(Output::Cancel(vec![root]));
+    }
+
     /// Asks for a blob, once.
     pub fn fetch(&mut self, cx: &mut Context, root: Hash, length: u64, sources: Vec<PeerKey>) {
         if !self.is_at_hand(&root) {

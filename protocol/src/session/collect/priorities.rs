@@ -5,11 +5,11 @@
 //! delays everyone. So the blobs that the last slots counted have priority over all open slots, both at
 //! the sender (`network`'s `uplink`) and at the receiver (`downlink`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Collect;
 use crate::agreed::block::{Block, Slot};
-use crate::basics::identity::Hash;
+use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Span;
 use crate::session::context::Context;
 
@@ -23,6 +23,7 @@ pub struct Priorities {
     /// Contributions, by the step after which their slot is due.
     due: BTreeMap<Hash, u64>,
     others: u64,
+    last: BTreeSet<PeerKey>,
 }
 
 impl Priorities {
@@ -33,13 +34,20 @@ impl Priorities {
         let next = due.values().max().map_or(0, |last| last + 1);
         let others = open.values().min().copied().unwrap_or(next);
         due.extend(open);
-        Priorities { due, others }
+        Priorities { due, others, last: BTreeSet::new() }
     }
 
     /// The same priorities with this blob before all others.
     pub(in crate::session) fn after(mut self, first: Option<Hash>) -> Priorities {
         self.due.extend(first.map(|root| (root, 0)));
         self
+    }
+
+    /// Whether a peer's downloads come after all others. One over a slow downlink would hold up the later slots and leave this
+    /// peer's uplink idle.
+    #[doc(hidden)]
+    pub fn is_last(&self, peer: &PeerKey) -> bool {
+        self.last.contains(peer)
     }
 
     /// The priority of a blob. Unknown blobs get that of the earliest open slot, below the counted ones:
@@ -55,7 +63,9 @@ impl Collect {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |(slot, root): (Slot, Hash)| (root, schedule.due(slot.stream, slot.ordinal));
         let open = self.slots.blobs().chain(own);
-        Priorities::new(self.counted.iter().copied().map(due), open.map(due).collect())
+        let mut last = cx.charter.link_budget.map(|_| self.slots.stragglers()).unwrap_or_default();
+        last.retain(|key| self.slots.is_always_late(key));
+        Priorities { last, ..Priorities::new(self.counted.iter().copied().map(due), open.map(due).collect()) }
     }
 
     /// Remembers the contributions, or the result, of the last block that closed a slot.

@@ -10,8 +10,8 @@ use crate::basics::rate::Rate;
 use crate::session::context::{Context, MAX_IN_REACH};
 use crate::session::extended::{ExtendedMessage, ExtendedOutput};
 
-/// A straggler is reported once it has missed this many slots of a stream in a row.
-const MISSES: u16 = 7;
+/// A straggler is reported if it still misses slots this many rounds after its timeout.
+const LATE_ROUNDS: u32 = 6;
 
 /// The peers that are known to be too slow. Each is reported once while it stays connected.
 #[derive(Debug, Default)]
@@ -31,7 +31,8 @@ impl SlowLinks {
         for key in slots.stragglers() {
             let member =
                 cx.state.control.member(&key).filter(|_| cx.is_voter() && cx.connected.contains(&key));
-            if slots.is_too_slow(&key) && member.is_some_and(|member| member.missed.contains(&MISSES)) {
+            let misses = member.is_some_and(|member| member.missed.iter().any(|missed| *missed > 0));
+            if misses && slots.late_rounds(cx.ground(), &key) >= LATE_ROUNDS {
                 self.report(cx, key);
             }
         }
@@ -65,7 +66,7 @@ impl SlowLinks {
         let successor = "continue in a session for slower links: `driftless new NAME --from SESSION --peer-up RATE --peer-down RATE`";
         if peer == cx.me {
             cx.warn(format!(
-                "this peer {finding}, so little or none of its work is counted. Raise --up and --down if they are lower, stop other \
+                "this peer {finding}, so its work is counted late or not at all. Raise --up and --down if they are lower, stop other \
                  traffic and heavy programs, or use a faster link. Otherwise the owner can {successor}"
             ));
         } else if cx.charter.administrator(&cx.state.control).is_none_or(|owner| owner == cx.me) {

@@ -3,6 +3,7 @@
 
 use super::Follow;
 use crate::agreed::block::Block;
+use crate::agreed::link_budget::Load;
 use crate::basics::identity::Hash;
 use crate::basics::time::{Span, Time};
 use crate::session::collect::blobs::{Blobs, needed_blobs};
@@ -13,6 +14,8 @@ const MAX_BLOCKS: usize = 16;
 const MAX_BYTES: u64 = 4 << 20;
 /// If a block takes longer than this, the link is full, and later blobs would only delay the next block's.
 const SLOW_BLOCK: Span = Span::seconds(1);
+/// Hardly any round trip is longer than this.
+const ROUND_TRIP: Span = Span::millis(300);
 /// The window grows at most this often, since blocks that were fetched together are applied in a burst.
 const GROWTH_INTERVAL: Span = Span::millis(200);
 
@@ -61,7 +64,7 @@ impl Follow {
     /// Asks once for the blobs of the blocks after the next. One that fails is asked for again when its block's turn comes.
     pub(in crate::session) fn fetch_ahead(&self, cx: &mut Context, blobs: &mut Blobs) {
         let uses_blocks = self.catch_up.pages().is_none() && !self.catch_up.needs_snapshot();
-        if !uses_blocks || !self.catch_up.is_behind(cx.height()) {
+        if !uses_blocks || !self.catch_up.is_behind(cx.height()) || has_long_blocks(cx) {
             return;
         }
         for block in self.blocks_ahead(cx).into_iter().skip(1).take(self.window.blocks) {
@@ -79,4 +82,10 @@ impl Follow {
             }
         }
     }
+}
+
+/// Whether a block takes longer than a round trip on the planned link. Fetching ahead then gains little, and bypasses the swarm.
+fn has_long_blocks(cx: &Context) -> bool {
+    let round = cx.charter.link_budget.map(|budget| budget.one_copy(Load::of(&cx.state.control)));
+    round.is_some_and(|round| cx.charter.share_of(0, round) > ROUND_TRIP)
 }

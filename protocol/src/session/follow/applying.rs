@@ -98,6 +98,7 @@ impl Follow {
             self.applying = self.next_certified(cx, source).map(Applying::new);
         }
         let Applying { certified, hash, plan, lacks } = self.applying.as_mut()?;
+        self.swarm.review(now, cx, &mut collect.blobs);
         if self.swarm.is_waiting(now, &collect.blobs)
             || lacks.is_some_and(|root| collect.blobs.is_on_its_way(&root))
         {
@@ -135,7 +136,9 @@ impl Follow {
             candidates.evaluate(now, cx, open_batch, collect, purpose, plan.clone());
             return None;
         };
-        if matches!(source, Source::Disk(_)) || !self.swarm.begin(now, cx, &mut collect.blobs, block) {
+        if matches!(source, Source::Disk(_))
+            || !self.swarm.begin(now, cx, &mut collect.blobs, &self.catch_up, block)
+        {
             *lacks = Some(*root);
             collect.blobs.fetch_all(now, cx, missing);
         }

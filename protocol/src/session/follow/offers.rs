@@ -5,6 +5,7 @@ use super::catch_up::{AssembleJob, OfferError, check_offer};
 use super::forks::{conflict_in_ancestors, conflict_in_elections};
 use crate::agreed::election::Sitting;
 use crate::agreed::limits;
+use crate::agreed::link_budget::Load;
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Time;
@@ -14,7 +15,7 @@ use crate::session::event::{Event, Output, Record};
 use crate::session::message::SnapshotOffer;
 
 /// A peer with this many neighbours besides the voters downloads a snapshot from them.
-const ENOUGH_SOURCES: usize = 6;
+pub(super) const ENOUGH_SOURCES: usize = 6;
 
 impl Follow {
     pub fn snapshot_received(
@@ -49,6 +50,9 @@ impl Follow {
                 let record = Record::Seatings(offer.seatings);
                 cx.outputs.push_back(Output::Persist { record, sync: false });
                 self.catch_up.ask_again();
+            }
+            Ok(()) if self.catch_up.can_use_blocks(cx.height()) && is_longer_than_its_blocks(cx, &offer) => {
+                self.catch_up.no_snapshot()
             }
             Ok(()) => {
                 cx.persist(Record::Offer(offer.clone()));
@@ -133,4 +137,13 @@ impl Follow {
             cx.outputs.push_back(Output::Assemble(AssembleJob::new(cx.charter.clone(), offer)));
         }
     }
+}
+
+/// Whether a snapshot takes more bytes than the blocks up to it. Between the long rounds of a planned link, most blocks are empty.
+fn is_longer_than_its_blocks(cx: &Context, offer: &SnapshotOffer) -> bool {
+    let Some(budget) = cx.charter.link_budget else { return false };
+    ControlPage::from_bytes(&offer.control).is_ok_and(|control| {
+        let rounds = control.next_slot().ordinal.saturating_sub(cx.state.control.closed[0]);
+        u64::from(rounds) < budget.rounds_per_snapshot(Load::of(&control))
+    })
 }

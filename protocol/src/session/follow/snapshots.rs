@@ -104,6 +104,10 @@ impl Snapshots {
     pub fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
         let bytes = page_bytes(snapshot.pages());
         cx.writes.wrote_snapshot(now, bytes);
+        if self.kept.is_empty() && cx.charter.link_budget.is_some() {
+            // Early joiners start from the genesis state, and need the blobs after it as long as those after any snapshot.
+            self.add(now, 0);
+        }
         self.add(now, snapshot.height());
         let from = self.retain(now, cx.longest_download(snapshot.pages()).times(4), bytes);
         cx.outputs.push_back(Output::Retain { from });

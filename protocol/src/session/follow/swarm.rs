@@ -6,8 +6,11 @@
 //! nothing arrives for a while, or a fetch fails, it leaves the swarm for that block and fetches the rest from the voters.
 //! While the voters' links are fast enough to serve all peers, each peer fetches from them instead of from partners.
 
+mod joining;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::catch_up::CatchUp;
 use crate::agreed::block::{Block, Height};
 use crate::agreed::limits;
 use crate::basics::holdings::{Tell, report_size};
@@ -35,6 +38,8 @@ pub(in crate::session) struct Swarm {
     /// What each neighbour said last: a height, and the blobs of that block that it cannot serve.
     known: BTreeMap<PeerKey, (Height, Vec<u16>)>,
     download: Option<Download>,
+    /// The neighbours that were too slow to serve this peer while it is joining.
+    avoided: BTreeSet<PeerKey>,
 }
 
 /// The download of the next block's blobs.
@@ -48,6 +53,7 @@ struct Download {
     partners: BTreeSet<PeerKey>,
     /// The voters, if they serve all peers without an offer.
     servers: Vec<PeerKey>,
+    joining: Option<joining::Joining>,
     /// How long this peer waits for an offer.
     patience: Span,
     /// When it stops waiting; `None` once it fetches from the voters.
@@ -56,14 +62,22 @@ struct Download {
 
 impl Swarm {
     /// Starts to download the next block's blobs from partners, once. Returns whether it did.
-    pub(super) fn begin(&mut self, now: Time, cx: &mut Context, blobs: &mut Blobs, block: &Block) -> bool {
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        blobs: &mut Blobs,
+        catch_up: &CatchUp,
+        block: &Block,
+    ) -> bool {
         if self.download.is_some() || cx.is_voter() {
             return false;
         }
         let Some(needed) = swarmed(cx, block) else { return false };
         let mut chosen: Vec<PeerKey> =
             cx.connected.iter().copied().filter(|key| is_source(cx, key)).collect();
-        chosen.retain(|key| !cx.voters().contains(key));
+        self.avoided.retain(|key| joining::is_joining(cx) && cx.connected.contains(key));
+        chosen.retain(|key| !cx.voters().contains(key) && !self.avoided.contains(key));
         cx.shuffle(&mut chosen, &block.digest);
         let servers = if cx.state.control.has_fast_voters() { cx.other_voters() } else { Vec::new() };
         chosen.truncate(if servers.is_empty() { PARTNERS } else { 0 });
@@ -77,6 +91,7 @@ impl Swarm {
         } else {
             LEAST_WAIT
         };
+        let joining = joining::Joining::new(now, cx, catch_up, block, self.known.is_empty());
         let asking = self
             .known
             .iter()
@@ -92,6 +107,7 @@ impl Swarm {
             fetching: BTreeMap::new(),
             partners: asking.map(|(key, _)| *key).chain(chosen.iter().copied()).collect(),
             servers,
+            joining,
             patience,
             until: has_sources.then_some(now + first),
         });
@@ -109,9 +125,10 @@ impl Swarm {
         download.until.is_some() && !download.missing.is_empty()
     }
 
-    /// When this peer stops waiting for offers.
+    /// When this peer stops waiting for offers, or reviews its sources.
     pub(in crate::session) fn timeout(&self) -> Option<Time> {
-        self.download.as_ref()?.until
+        let download = self.download.as_ref()?;
+        download.until.map(|until| download.joining.as_ref().map_or(until, |it| it.review.min(until)))
     }
 
     /// Handles a neighbour's list of the blobs that it cannot serve.
@@ -242,12 +259,20 @@ impl Swarm {
                 let has = |(height, missing): &(Height, Vec<u16>)| {
                     *height > download.height || (*height == download.height && !missing.contains(&at))
                 };
-                let holders = self.known.iter().filter(|(key, known)| has(known) && is_source(cx, key));
+                let holders = self
+                    .known
+                    .iter()
+                    .filter(|(key, known)| has(known) && is_source(cx, key) && !self.avoided.contains(key));
                 // A voter's offer for a later block has replaced any for this one. It counts if nobody else has the blob.
                 let (spared, offering): (Vec<_>, Vec<_>) = holders
                     .partition(|(key, (height, _))| *height > download.height && cx.voters().contains(key));
-                let holders = if offering.is_empty() { spared } else { offering };
-                holders.into_iter().map(|(key, _)| *key).collect::<Vec<_>>()
+                let holders =
+                    if offering.is_empty() && download.joining.is_none() { spared } else { offering };
+                let helpers =
+                    download.joining.iter().flat_map(|it| it.helpers(cx, &download.blobs[usize::from(at)].0));
+                let holders: BTreeSet<PeerKey> =
+                    holders.into_iter().map(|(key, _)| *key).chain(helpers).collect();
+                holders.into_iter().collect::<Vec<_>>()
             };
             let is_idle = |key: &PeerKey| !download.fetching.contains_key(key);
             let wanted = download.missing.iter().map(|at| (download.blobs[usize::from(*at)], *at));
@@ -259,7 +284,8 @@ impl Swarm {
             let rarest = offered.min_by_key(|((root, _), holders)| (holders.len(), cx.rank(&cx.me, root)));
             let Some(((root, length), mut sources)) = rarest else { return };
             cx.shuffle(&mut sources, &root);
-            sources.sort_by_key(|key| !is_idle(key));
+            sources
+                .sort_by_key(|key| (!is_idle(key), download.joining.is_some() && cx.voters().contains(key)));
             download.fetching.insert(sources[0], root);
             // The voters take over from a partner that fails or crawls.
             sources.extend(
@@ -274,6 +300,7 @@ impl Swarm {
 
     pub(super) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "neighbours in the swarm", self.known.len(), MAX_IN_REACH);
+        report_size(to, "avoided sources", self.avoided.len(), MAX_IN_REACH);
     }
 }
 

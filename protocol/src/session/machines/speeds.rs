@@ -2,7 +2,7 @@
 //! on it exactly.
 
 use crate::agreed::charter::Charter;
-use crate::agreed::link_budget::{Load, MAX_MISSED};
+use crate::agreed::link_budget::MAX_MISSED;
 use crate::agreed::membership::{ControlPage, Member};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Span;
@@ -109,7 +109,7 @@ impl Speeds {
         };
         let wanted =
             rounds.length(self.awaited_step(), session).min(Span(charter.manifest.deadline.maximum.0 / 2));
-        let carried = charter.link_budget.map_or(Span::ZERO, |budget| budget.least_round(Load::of(control)));
+        let carried = charter.link_budget.map_or(Span::ZERO, |budget| budget.open_round(control, session));
         Some(wanted.max(carried).min(left))
     }
 

@@ -146,6 +146,13 @@ impl Probe {
         let (control, manifest) = (&cx.state.control, &cx.charter.manifest);
         let mut receivers: Vec<PeerKey> = cx.connected.iter().copied().collect();
         receivers.retain(|key| control.member(key).is_some() && !control.seats.contains(key));
+        // A probe goes ahead of the updates, so a receiver with a slow downlink would hold those up.
+        let is_prompt = |key: &PeerKey| {
+            control.member(key).is_some_and(|member| member.missed.iter().all(|missed| *missed == 0))
+        };
+        if cx.charter.link_budget.is_some() {
+            receivers.retain(is_prompt);
+        }
         cx.shuffle(&mut receivers, &cx.head);
         // Candidates are known to accept connections.
         receivers.sort_by_key(|key| control.member(key).is_none_or(|member| !member.stands));

@@ -25,6 +25,7 @@ impl Slots {
                 grace.observe(&open.arrivals(), open.drawn.len());
             }
             self.note_stragglers(now, ground, slot, &open);
+            self.note_slow_uploads(now, ground, slot, &open);
             self.missed.extend(open.missed(slot.ordinal).map(|missed| (slot.stream, missed)));
         }
         let slot_time = self.certified_slot_time.unwrap_or_default();
@@ -73,9 +74,9 @@ impl Slots {
         self.stragglers.is_skipped(key)
     }
 
-    /// Whether a peer caused a timeout, and has neither paused nor restarted.
-    pub(in crate::session) fn is_too_slow(&self, key: &PeerKey) -> bool {
-        self.stragglers.is_skipped(key) && !self.behind.contains(key)
+    /// The number of rounds that have not waited for a peer since its timeout, unless it has paused or restarted.
+    pub(in crate::session) fn late_rounds(&self, ground: Ground<'_>, key: &PeerKey) -> u32 {
+        if self.behind.contains(key) { 0 } else { self.stragglers.skipped_rounds(key, &ground.state.control) }
     }
 
     /// The peers that caused a timeout lately.

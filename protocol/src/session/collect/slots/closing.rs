@@ -72,7 +72,8 @@ impl LinkAllowance {
         let Some(budget) = charter.link_budget else { return self };
         let load = Load::of(&state.control);
         let exchange = charter.share_of(slot.stream, budget.exchanges(load)).times(longest);
-        self.least_timeout = exchange.times(PLANNED_EXCHANGES).max(budget.least_round(load).times(2));
+        self.least_timeout =
+            exchange.times(PLANNED_EXCHANGES).max(budget.open_round(&state.control, Span(u64::MAX)).times(2));
         // Of two members, neither can tell whose link is the slow one.
         if self.steps.len() > 2 {
             let is_new = |member: &Member| member.counted < 2 && member.missed[0] == 0 && member.joined > 0;

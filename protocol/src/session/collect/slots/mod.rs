@@ -7,6 +7,7 @@ mod absences;
 mod announcements;
 mod closing;
 mod roster;
+mod slow_uploads;
 mod stragglers;
 
 pub use crate::session::ground::Ground;
@@ -110,6 +111,7 @@ pub struct Slots {
     /// not.
     behind: BTreeSet<PeerKey>,
     stragglers: Stragglers,
+    delays: slow_uploads::Delays,
     deadlines: Vec<DeadlineEstimator>,
     /// The shortest deadline that the manifest allows.
     minimum: Span,
@@ -149,6 +151,7 @@ impl Slots {
             gone: BTreeSet::new(),
             behind: BTreeSet::new(),
             stragglers: Stragglers::default(),
+            delays: BTreeMap::new(),
             deadlines: vec![DeadlineEstimator::new(bounds.minimum, bounds.maximum); streams],
             minimum: bounds.minimum,
             missed: BTreeMap::new(),
@@ -188,6 +191,7 @@ impl Slots {
         report_size(to, "absent peers", self.gone.len(), MAX_GONE);
         report_size(to, "restarted peers", self.behind.len(), MAX_GONE);
         report_size(to, "stragglers", self.stragglers.held(), MAX_GONE);
+        report_size(to, "members that delay slots", self.delays.len(), contributors);
         let times = self.deadlines.iter().map(DeadlineEstimator::observed).max().unwrap_or(0);
         let missed = self.missed.values().map(|missed| missed.missing.len()).max().unwrap_or(0);
         report_size(to, "contributors that came too late", missed, contributors);

@@ -90,6 +90,12 @@ impl Stragglers {
         self.0.get(key).is_some_and(|straggler| straggler.skipped.is_some())
     }
 
+    /// The number of rounds for which a member has been skipped.
+    pub(super) fn skipped_rounds(&self, key: &PeerKey, control: &ControlPage) -> u32 {
+        let miss = self.0.get(key).and_then(|straggler| straggler.skipped.as_ref());
+        miss.map_or(0, |miss| control.closed[0].saturating_sub(miss.slots))
+    }
+
     /// Those of `drawn` that are skipped.
     pub(super) fn skipped(&self, drawn: &[PeerKey]) -> BTreeSet<PeerKey> {
         drawn.iter().filter(|key| self.is_skipped(key)).copied().collect()

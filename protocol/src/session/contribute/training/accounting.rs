@@ -153,6 +153,9 @@ impl Training {
         let mut closed = Vec::new();
         for (closing, counted) in closings {
             self.apply_closing(state, closing, counted);
+            if !counted {
+                self.was_left_out(closing.slot);
+            }
             closed.push(closing.slot);
         }
         let was_member = self.member;

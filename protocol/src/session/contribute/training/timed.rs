@@ -12,6 +12,9 @@ use crate::basics::time::{Span, Time};
 /// A member may always be this late. It covers one command of the engine.
 const MIN_GRACE: Span = Span::millis(200);
 
+/// After an update that came too late, a member contributes early in this many rounds. Voters wait for it again after three.
+const EARLY_ROUNDS: u32 = 4;
+
 /// This peer's view of the running rounds.
 #[derive(Debug, Default)]
 pub(super) struct RoundClock {
@@ -21,6 +24,10 @@ pub(super) struct RoundClock {
     exchange: Span,
     /// Whether this peer starts no step, because that would make it skip two slots in a row.
     pub holds: bool,
+    /// The length of the last turn.
+    last_turn: Span,
+    /// This peer contributes early to the slots before this ordinal.
+    early_until: u32,
     /// When a decision changes without any input.
     timeout: Option<Time>,
 }
@@ -79,10 +86,23 @@ impl Training {
             };
             let slot = self.open_slot(index, state);
             skipped.extend(slot.filter(|_| self.skips(now, index, due, timing, engine)));
+            let is_early = closed[index] < self.clock.early_until;
+            let lead = if is_early { timing.wait.0 - timing.wait.min(self.clock.last_turn).0 / 2 } else { 0 };
             let steps = slot.and_then(|_| self.steps_until(now, index, due, timing));
+            let steps = steps.map(|steps| steps.saturating_sub(lead.div_ceil(timing.step.0.max(1))));
             self.streams[index].due = self.step + steps.unwrap_or(self.period().into());
         }
         skipped
+    }
+
+    /// Records that a slot closed without this peer. Unless it skipped the slot, it would be late again and again: slots do not wait
+    /// for a straggler, and the others may have shorter rounds while they do not know its speed.
+    pub(super) fn was_left_out(&mut self, slot: Slot) {
+        let turn = self.clock.turns.get(usize::from(slot.stream)).copied().flatten();
+        let was_late = self.drawn.contains(&slot.ordinal) && turn.is_some_and(|turn| !turn.is_skipped);
+        if was_late && self.charter.link_budget.is_some() {
+            self.clock.early_until = slot.ordinal.saturating_add(1 + EARLY_ROUNDS);
+        }
     }
 
     /// When [`keep_time`](Self::keep_time) must be called again.
@@ -97,6 +117,7 @@ impl Training {
         for (turn, next) in self.clock.turns.iter_mut().zip(closed) {
             if let Some(ended) = turn.take_if(|turn| turn.ordinal != *next) {
                 self.clock.exchange = now.since(ended.began + wait);
+                self.clock.last_turn = now.since(ended.began);
             }
         }
     }

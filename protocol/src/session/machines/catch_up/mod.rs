@@ -251,6 +251,11 @@ impl CatchUp {
         self.heads.values().filter(|known| known.height() > head).all(|known| known.lacks_after == Some(head))
     }
 
+    /// Whether the blocks after `head` can still lead to the others' state.
+    pub(crate) fn can_use_blocks(&self, head: Height) -> bool {
+        !self.snapshots_only && !self.blobs_gone && !self.are_blocks_gone(head)
+    }
+
     /// Records whether a peer's next blocks only serve to check its chain. Returns whether that was so before.
     pub(crate) fn set_probed(&mut self, peer: PeerKey, is_probed: bool) -> bool {
         self.heads.get_mut(&peer).is_some_and(|known| std::mem::replace(&mut known.is_probed, is_probed))
