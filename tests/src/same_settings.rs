@@ -1,9 +1,11 @@
-//! `plan`, `new` and the simulator's `method = "auto"` describe the same session.
+//! `plan`, `new` and the simulator describe the same session, and a flag pins only its own value.
 
 use std::process::Command;
 
 use driftless_compute::TINY_SHAKESPEARE;
-use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
+use driftless_protocol::method::MethodName;
+use driftless_sim::random::Random;
 use driftless_sim::scenario::Scenario;
 use driftless_tests::peers::program::{Outcome, path};
 use serde_json::{Value, json};
@@ -14,6 +16,15 @@ use crate::adapters::write_model;
 fn inputs() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("a.txt"), &TINY_SHAKESPEARE[..100_000]).unwrap();
+    // The larger table gets bins. With both, the L2 penalty is at its cap, whether a site has all rows or a part of them.
+    for (name, rows) in [("a.csv", 700), ("few.csv", 30)] {
+        let row = |at: usize| format!("{}.5,{}.25,{}\n", at * 37 % 101, at * 11 % 53, ["yes", "no"][at % 2]);
+        std::fs::write(
+            folder.path().join(name),
+            format!("x,z,label\n{}", (0..rows).map(row).collect::<String>()),
+        )
+        .unwrap();
+    }
     std::fs::create_dir(folder.path().join("model")).unwrap();
     write_model(&folder.path().join("model"));
     folder
@@ -25,86 +36,169 @@ fn run(folder: &TempDir, line: &str) -> Outcome {
     )
 }
 
-/// The manifest that `new` creates, and its notes.
+/// The manifest that `new` creates for the text, and its notes.
 fn created(folder: &TempDir, flags: &str) -> (Manifest, String) {
-    let outcome = run(folder, &format!("new x --data a.txt --print-manifest {flags}"));
+    printed(folder, &format!("--data a.txt {flags}"))
+}
+
+fn printed(folder: &TempDir, flags: &str) -> (Manifest, String) {
+    let outcome = run(folder, &format!("new x --print-manifest {flags}"));
     let notes = outcome.stderr.clone();
     (Manifest::from_toml(&outcome.done()).unwrap(), notes)
 }
 
-/// All settings that do not depend on a key, a seed or a file's name.
-fn settings(manifest: &Manifest) -> String {
-    let Manifest {
-        method,
-        training,
-        pacing,
-        stop_at,
-        deadline,
-        max_lag,
-        max_contributors,
-        clip,
-        combine,
-        slowest_link,
-        ..
-    } = manifest;
-    let mut extensions = manifest.extensions();
-    (extensions.owner, extensions.recovery) = (None, false);
-    format!(
-        "{:#?}",
-        (
-            method,
-            training,
-            pacing,
-            stop_at,
-            deadline,
-            max_lag,
-            max_contributors,
-            clip,
-            combine,
-            slowest_link,
-            extensions
-        )
-    )
+/// All settings that do not depend on a key, a seed or a file.
+fn settings(manifest: &Manifest) -> Value {
+    let mut fields = json!(manifest);
+    for name in ["name", "seed", "genesis", "origin", "tokenizer", "committee"] {
+        fields[name] = Value::Null;
+    }
+    fields["admission"] = json!(fields["admission"] == "open");
+    fields["extensions"]["owner"] = json!(manifest.extensions().owner.is_some());
+    fields["data"] = json!((manifest.data.is_private(), manifest.data.houses()));
+    fields
+}
+
+/// Each kind of source: its flags, its fields in a scenario, its dataset, and whether that is private.
+const SOURCES: [(&str, &str, &str, bool); 10] = [
+    ("--model gpt:4-2-32-32", "model = 'gpt:4-2-32-32'", "a.txt", false),
+    ("--model gpt:tiny", "model = 'gpt:tiny'", "a.txt", false),
+    ("--model llama:tiny --period 9", "model = 'llama:tiny'\nperiod = 9", "a.txt", false),
+    ("--from ./model --context 16", "from = 'model'\ncontext = 16", "a.txt", false),
+    ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4", "a.txt", false),
+    ("--model gpt:2-2-32-32", "model = 'gpt:2-2-32-32'", "a.txt", true),
+    ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4", "a.txt", true),
+    ("--model mlp", "model = 'mlp'", "a.csv", false),
+    ("--model mlp", "model = 'mlp'", "a.csv", true),
+    ("--model linear", "model = 'linear'", "few.csv", true),
+];
+
+/// Checks that `plan` with these flags reports the settings of a manifest.
+fn assert_planned(folder: &TempDir, flags: &str, new: &Manifest) {
+    let outcome = run(folder, &format!("--json plan {flags}"));
+    let lines: Vec<Value> = outcome.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let (method, aggregation) = (&new.method, new.combine.to_string());
+    if flags.contains("--method") {
+        let planned = ["streams", "codec", "aggregation"].map(|name| &lines[0][name]);
+        assert_eq!(json!(planned), json!([method.streams(), method.encoding(), aggregation]), "{flags}");
+        // Rounds that are set by time have more steps if their exchanges take longer.
+        let (steps, period) = (lines[0]["steps"].as_u64().unwrap(), u64::from(method.period()));
+        assert!(steps == period || new.features().growing_leases, "{flags}: {steps} and {period}");
+    } else {
+        let planned = ["batch", "period", "fragments", "codec", "aggregation"]
+            .map(|name| &lines[lines.len() - 1]["default"][name]);
+        let created =
+            json!([new.training.batch, method.period(), method.fragments(), method.encoding(), aggregation]);
+        assert_eq!(json!(planned), created, "{flags}");
+    }
 }
 
 #[test]
-fn all_three_give_the_same_settings_with_and_without_a_forecast() {
-    let folder = inputs();
-    let sources = [
-        ("--model gpt:tiny", "model = 'gpt:tiny'"),
-        ("--model llama:tiny --period 9", "model = 'llama:tiny'\nperiod = 9"),
-        ("--from ./model --context 16", "from = 'model'\ncontext = 16"),
-        ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4"),
-    ];
-    for (source, fields) in sources {
-        for forecast in ["", "--peers 16 --tokens-per-second 8000"] {
-            let flags = format!("{source} {forecast} --tokens 3000000");
-            let (new, _) = created(&folder, &flags);
+fn all_three_give_the_same_settings_for_every_method_and_source() {
+    let (folder, mut random) = (inputs(), Random::new(1, "forecasts"));
+    for (index, (source, fields, data, is_private)) in SOURCES.into_iter().enumerate() {
+        // A named method has a forecast with every second source. The two largest models would only take time.
+        let named =
+            MethodName::ALL.into_iter().zip(index..).filter(|(name, _)| is_private || !name.is_for_silos());
+        let named =
+            named.filter(|_| !source.contains(":tiny")).map(|(name, turn)| (name.as_str(), turn % 2 == 0));
+        for (method, has_forecast) in named.chain([("auto", false), ("auto", true)]) {
+            let peers = if has_forecast { 2 + random.below(19) } else { 4 };
+            let (tokens, speed, up) =
+                (1_000_000 << random.below(4), 2000 << random.below(4), 2 + random.below(30));
+            let only = |applies: bool, text: &str| if applies { text.to_owned() } else { String::new() };
+            let forecast = only(
+                has_forecast,
+                &format!("--peers {peers} --tokens-per-second {speed} --peer-up {up}Mbit"),
+            );
+            let flags = format!(
+                "{source} {} {forecast} {}",
+                only(method != "auto", &format!("--method {method}")),
+                only(is_private, "--private")
+            );
+            let (new, _) = printed(&folder, &format!("{flags} --data {data} --stop-at {tokens}"));
 
-            let peer = "tokens-per-second = 8000.0\nup = '20Mbit'\ndown = '100Mbit'";
+            let peer = format!("tokens-per-second = {speed}.0\nup = '{up}Mbit'\ndown = '100Mbit'");
             let scenario = format!(
-                "name = 'x'\n{fields}\ndata = 'a.txt'\nmethod = 'auto'\ntokens = 3_000_000\ncommittee = 'elected'\nreal-costs = true\n\
-                 forecast = {}\n[network]\nlatency = '25ms'\n[[peers]]\nrole = 'voter'\n{peer}\n[[peers]]\ncount = 15\nrole = 'candidate'\n{peer}",
-                !forecast.is_empty()
+                "name = 'x'\n{fields}\ndata = '{data}'\nmethod = '{method}'\ntokens = {tokens}\nreal-costs = true\n\
+                 forecast = {has_forecast}\n{}\n{}\n[network]\nlatency = '25ms'\n\
+                 [[peers]]\nrole = 'voter'\n{peer}\n[[peers]]\ncount = {}\nrole = 'candidate'\n{peer}",
+                only(is_private, "split = 'iid'"),
+                only(method != "fedcompass", "committee = 'elected'"),
+                peers - 1,
             );
             let simulated =
                 Scenario::parse(&scenario).unwrap().located_at(&folder.path().join("x.toml")).plan().unwrap();
             assert_eq!(settings(&simulated.setup.manifest), settings(&new), "{flags}");
 
-            let lines = run(&folder, &format!("--json plan {flags}")).done();
-            let planned = &serde_json::from_str::<Value>(lines.lines().last().unwrap()).unwrap()["default"];
-            assert_eq!(
-                json!(["batch", "period", "fragments", "codec", "aggregation"].map(|name| &planned[name])),
-                json!([
-                    new.training.batch,
-                    new.method.period(),
-                    new.method.fragments(),
-                    new.method.encoding(),
-                    new.combine.to_string()
-                ]),
-                "{flags}"
-            );
+            if data == "a.txt" && !is_private {
+                assert_planned(
+                    &folder,
+                    &format!("{} --tokens {tokens}", flags.replace("--peer-up", "--up")),
+                    &new,
+                );
+            }
         }
+    }
+}
+
+/// Checks that the learning rate, batch size, codec and aggregation that `new` chooses change nothing as flags.
+fn assert_repeatable(folder: &TempDir, flags: &str) {
+    let (usual, _) = printed(folder, flags);
+    for repeated in [
+        format!("--learning-rate {}", usual.training.learning_rate),
+        format!("--batch {}", usual.training.batch),
+        format!("--codec {}", usual.method.encoding()),
+        format!("--aggregation {}", usual.combine),
+    ] {
+        let (pinned, notes) = printed(folder, &format!("{flags} {repeated}"));
+        assert_eq!(settings(&pinned), settings(&usual), "{flags} {repeated}");
+        assert!(!notes.contains("may learn little"), "{notes}");
+    }
+}
+
+#[test]
+fn repeating_a_setting_of_a_table_changes_nothing() {
+    let folder = inputs();
+    for flags in [
+        "",
+        "--private",
+        "--private --model mlp",
+        "--private --model linear",
+        "--private --model mlp --method fedavg",
+    ] {
+        assert_repeatable(&folder, &format!("--data a.csv --seed 1 {flags}"));
+    }
+}
+
+#[test]
+fn sites_keep_sgd_at_a_rate_that_suits_adamw_and_are_warned() {
+    let (manifest, notes) = printed(&inputs(), "--data a.csv --private --model mlp --learning-rate 0.001");
+    assert_eq!((manifest.training.optimizer, manifest.training.learning_rate), (Optimizer::Sgd, 0.001));
+    assert!(notes.contains("warning: the model may learn little at a learning rate of 0.001"), "{notes}");
+}
+
+#[test]
+fn a_successor_keeps_repeated_settings_and_takes_another_link() {
+    let folder = inputs();
+    let node = "--no-upnp --listen 127.0.0.1:0 --device cpu --threads 1";
+    run(
+        &folder,
+        &format!(
+            "new first --data a.txt --model gpt:1-1-8-8 --aggregation encoded-mean --stop-at 200 {node}"
+        ),
+    )
+    .done();
+    let next = "--from first --stop-at 1G";
+    assert_repeatable(&folder, next);
+    for (flags, expected) in [
+        ("", Some((2_500_000, 12_500_000))),
+        ("--peer-up 8Mbit", Some((1_000_000, 12_500_000))),
+        ("--peer-down 16Mbit", Some((2_500_000, 2_000_000))),
+        ("--peer-up unlimited", None),
+    ] {
+        let link = printed(&folder, &format!("{next} {flags}")).0.extensions().planned_link;
+        assert_eq!(link.map(|link| (link.up, link.down)), expected, "{flags}");
     }
 }
 

@@ -85,26 +85,30 @@ impl Scenario {
                 draft.decided(requested).map_err(|_| error)
             })
         };
-        let (manifest, chosen) =
-            match choice {
-                None => (
-                    draft.finished(&draft.with_preset(None, None)?, self.session.clone(), None)?,
-                    Chosen::default(),
-                ),
-                Some(MethodChoice::Named(name)) => decided(Some(name))?,
-                Some(MethodChoice::Auto) => decided(None)?,
-                Some(MethodChoice::Recommended) => {
-                    let default = method_for(
-                        &draft.preset.model,
-                        &self.overrides(None)?,
-                        self.from.is_some(),
-                        self.is_private(),
-                    );
-                    decided(Some(recommended(default, &timed, |name| {
-                        Ok(draft.nominal(decided(Some(name))?.0))
-                    })?))?
-                }
-            };
+        let (manifest, chosen) = match choice {
+            None => (
+                draft.finished(&draft.with_preset(None, None)?, self.session.clone(), None)?,
+                Chosen::default(),
+            ),
+            Some(MethodChoice::Named(name)) => decided(Some(name))?,
+            Some(MethodChoice::Auto) => decided(None)?,
+            Some(MethodChoice::Recommended) => {
+                let default = method_for(
+                    &draft.preset.model,
+                    &self.overrides(None)?,
+                    self.from.is_some(),
+                    self.is_private(),
+                );
+                // The methods' losses were measured with their presets, so those are compared.
+                let preset = |name| {
+                    Ok(Manifest {
+                        combine: decided(Some(name))?.0.combine,
+                        ..draft.for_planner(Some(name), name)?
+                    })
+                };
+                decided(Some(recommended(default, &timed, preset)?))?
+            }
+        };
         (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest, batch), manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
@@ -181,12 +185,10 @@ impl<'a> Draft<'a> {
         let table = self.base.data.schema().map(|schema| (self.table(requested.overrides), schema));
         let name =
             table.map_or(requested.method(&model, scenario.is_private()), |(table, _)| table.method(&model));
-        // Extensions may depend on what the planner chooses. It sees all other fields, once they are known to be valid.
-        let mut fields = scenario.session.clone();
-        fields.remove("extensions");
-        let valid = self.finished(&self.with_preset(given, Some(name))?, fields, Some(name))?;
-        let mut draft = self.nominal(valid);
-        draft.combine = scenario.in_session("combine").unwrap_or(combine_for(&draft));
+        let mut draft = self.for_planner(given, name)?;
+        if draft.features().extensions && !scenario.sets("combine") {
+            draft.combine = combine_for(&draft);
+        }
         requested.open.period = !scenario.sets_for_method(&draft, name, "period");
         if scenario.sets_for_method(&draft, name, "codec") {
             requested.overrides.codec = draft.method.codec();
@@ -204,13 +206,17 @@ impl<'a> Draft<'a> {
         Ok((manifest, Chosen { name: Some(name), settings: Some(settings), warning }))
     }
 
-    /// The manifest as the planner must see it: a cost model has its nominal size.
-    fn nominal(&self, mut manifest: Manifest) -> Manifest {
+    /// The valid draft of a method, in which a cost model has its nominal size. It has all of `[session]` but the extensions, which
+    /// may depend on what the planner chooses.
+    fn for_planner(&self, given: Option<MethodName>, name: MethodName) -> Result<Manifest, ScenarioError> {
+        let mut fields = self.scenario.session.clone();
+        fields.remove("extensions");
+        let mut manifest = self.finished(&self.with_preset(given, Some(name))?, fields, Some(name))?;
         if self.scenario.cost_model.is_some() {
             manifest.model = self.preset.model;
             manifest.method.set_fragments(manifest.method.fragments().min(manifest.model.layers()));
         }
-        manifest
+        Ok(manifest)
     }
 
     fn table(&self, given: Overrides) -> TableRequest {

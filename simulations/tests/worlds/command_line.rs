@@ -36,7 +36,15 @@ fn a_scenario_runs_into_a_folder_of_its_name() {
     };
     let summary = run(&[]);
     assert_eq!((&summary["event"], &summary["replicas_identical"]), (&"summary".into(), &true.into()));
-    for file in ["report.html", "events.jsonl", "heights.csv", "peers.csv", "scenario.toml", "summary.json"] {
+    for file in [
+        "report.html",
+        "events.jsonl",
+        "heights.csv",
+        "peers.csv",
+        "scenario.toml",
+        "manifest.toml",
+        "summary.json",
+    ] {
         assert!(folder.path().join("partition-4").join(file).is_file(), "{file}");
     }
     // A seed replays, also from the output folder's scenario, and another seed gives another run.

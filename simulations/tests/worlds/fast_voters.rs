@@ -28,6 +28,7 @@ fn setup(seed: u64, role: &str, crash: Option<u64>) -> Setup {
     let home = ["20Mbit", "100Mbit"];
     let text = format!(
         "name = 'x'\nmethod = 'auto'\nforecast = false\ncommittee = 'elected'\nseed = {seed}\ntokens = 2_000_000\n\
+         batch = 8\nperiod = 9\nsession.method.tern-loco.fragments = 4\n\
          [cost-model]\nparameters = 100_000_000\nloss = [[0, 5.0]]\n[network]\nlatency = '10ms'\n{}{}{}",
         group(1, "voter", home),
         group(HOMES - 1, "candidate", home),

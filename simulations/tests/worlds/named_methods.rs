@@ -1,6 +1,6 @@
 //! Tests of scenarios that choose their method by name, as `driftless new` does.
 
-use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
+use driftless_protocol::agreed::manifest::{Admission, Manifest, Optimizer};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName};
@@ -49,13 +49,14 @@ fn manifest(text: &str, values: &[(&str, &str)]) -> Manifest {
 
 #[test]
 fn a_name_brings_the_preset_of_the_nominal_model_and_its_rules() {
-    let muloco = manifest(BY_NAME, &[]);
+    let presets = [("forecast", "false"), ("session.rules", "oldest")];
+    let muloco = manifest(BY_NAME, &presets);
     let Method::StreamingDiLoCo(method) = &muloco.method else { panic!("{muloco:?}") };
     assert_eq!((method.period, method.fragments, method.eta, method.codec), (30, 2, 0.4, Codec::Statistical));
     assert!(matches!(muloco.training.optimizer, Optimizer::Muon { .. }));
     assert_eq!((muloco.rules, muloco.max_lag, muloco.clip.map(|clip| clip.factor)), (4, 4, Some(2.0)));
     for field in ["method", "session.method"] {
-        let ternary = manifest(BY_NAME, &[(field, "tern-loco")]);
+        let ternary = manifest(BY_NAME, &[presets[0], presets[1], (field, "tern-loco")]);
         assert_eq!((ternary.method.period(), ternary.rules, ternary.max_lag), (10, 5, 64));
     }
     let mut world = plan(BY_NAME, &[]).unwrap().world().unwrap();
@@ -68,12 +69,44 @@ fn a_name_brings_the_preset_of_the_nominal_model_and_its_rules() {
 fn every_name_gives_the_hyperparameters_of_its_preset() {
     for name in MethodName::ALL {
         let sites = [("split", "iid"), ("peers.0.count", "1")];
-        let values =
-            [&[("method", name.as_str())][..], if name.is_for_silos() { &sites[..] } else { &[] }].concat();
+        let values = [
+            &[("method", name.as_str()), ("forecast", "false")][..],
+            if name.is_for_silos() { &sites[..] } else { &[] },
+        ]
+        .concat();
         let (found, preset) =
             (manifest(TINY, &values), Manifest::preset("gpt:tiny").unwrap().with_method(name));
         assert_eq!((found.method, found.training), (preset.method, preset.training), "{name}");
     }
+}
+
+#[test]
+fn a_named_method_is_planned_for_its_links_and_is_open_only_with_liars_or_rules() {
+    let invited = manifest(BY_NAME, &[]);
+    assert!(invited.admission != Admission::Open && invited.features().timed_rounds.is_some());
+    assert_eq!(
+        invited.extensions().planned_link.map(|link| (link.up, link.down)),
+        Some((125_000, 2_000_000))
+    );
+    for value in [("peers.1.lie", "zeros"), ("session.rules", "7")] {
+        assert!(manifest(BY_NAME, &[value]).features().spot_checks, "{value:?}");
+    }
+}
+
+#[test]
+fn the_planner_sees_a_value_in_the_session_table_as_it_sees_an_option() {
+    let with = |value| manifest(BY_NAME, &[("method", "auto"), value]);
+    for (option, field, value) in [
+        ("batch", "session.training.batch", "5"),
+        ("period", "session.method.tern-loco.period", "50"),
+        ("codec", "session.method.tern-loco.codec", "ternary-88"),
+        ("aggregation", "session.combine", "mean"),
+    ] {
+        assert_eq!(with((field, value)), with((option, value)), "{field}");
+    }
+    let scaled =
+        manifest(TINY, &[("method", "auto"), ("forecast", "false"), ("session.slowest_link", "1000")]);
+    assert_eq!(scaled.extensions().planned_link.map(|link| (link.up, link.down)), Some((20_000, 100_000)));
 }
 
 #[test]
@@ -108,7 +141,7 @@ fn auto_is_the_default_of_new_unless_that_does_not_fit() {
     };
     let planned = manifest(TINY, &[("method", "auto")]);
     assert!(matches!(planned.method.codec(), Some(Codec::Ternary(_))) && planned.features().outer_gain);
-    // Older rules have no such defaults, and choose among the presets.
+    // Older rules have no such defaults, and take the model's preset.
     let older = ("session.rules", "6");
     is(TINY, &[older], "auto", "tern-loco");
     is(TINY, &[("split", "iid")], "auto", "muloco");
@@ -116,11 +149,9 @@ fn auto_is_the_default_of_new_unless_that_does_not_fit() {
     let (larger, fast) =
         (("cost-model.parameters", "60_000_000"), [("peers.0.up", "1Gbit"), ("peers.1.up", "1Gbit")]);
     is(BY_NAME, &[older, larger, fast[0], fast[1]], "auto", "muloco");
-    // On slow links, peers would spend most of their time waiting for its updates.
-    assert_eq!(
-        manifest(BY_NAME, &[older, larger, ("method", "auto")]).method.encoding().to_string(),
-        "ternary-116"
-    );
+    // On slow links, peers would spend most of their time waiting for its updates at its period of 100.
+    let slow = manifest(BY_NAME, &[older, larger, ("method", "auto")]);
+    assert!(slow.combine.encoding().is_some() && slow.method.period() > 100, "{slow:?}");
     // Eleven updates of 2 bits for a seventh of a billion parameters take an hour at 1 Mbit/s.
     let large = manifest(BY_NAME, &[("cost-model.parameters", "1_000_000_000"), ("method", "auto")]);
     assert_ne!(large.method.codec(), Some(Codec::Statistical));

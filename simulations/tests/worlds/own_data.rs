@@ -51,7 +51,7 @@ fn sites_with_one_class_each_learn_a_table_together() {
     for method in ["fedavg", "fedcompass"] {
         let world = run(folder.path(), &format!("{common}\nmethod = \"{method}\"\nsplit.classes = 1"));
         let sites = world.charter().manifest.data.houses().unwrap();
-        assert_eq!(sites.weight, Weight::Rows { at_most: 120 });
+        assert_eq!(sites.weight, Weight::Rows { at_most: u32::MAX });
         assert!(world.peers()[0].accuracy().unwrap() > 0.9, "{method}: {:?}", world.peers()[0].accuracy());
     }
     assert!(run(folder.path(), common).peers()[0].accuracy().unwrap() > 0.9);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use driftless_compute::TINY_SHAKESPEARE;
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_sim::scenario::Scenario;
 
 use crate::command_line::{said, sim};
@@ -71,8 +72,9 @@ fn two_merged_shards_give_the_files_of_the_whole_sweep() {
     let row: BTreeMap<&str, &str> = lines[0].iter().copied().zip(lines[3].iter().copied()).collect();
     let columns =
         ["method", "period", "seed", "effective.method.codec", "effective.rules", "version", "error"];
-    let expected = ["tern-loco", "8", "1", "ternary-336", "5", env!("CARGO_PKG_VERSION"), ""];
+    let expected = ["tern-loco", "8", "1", "ternary-336", "7", env!("CARGO_PKG_VERSION"), ""];
     assert_eq!(columns.map(|column| row[column]), expected);
+    assert_eq!(Manifest::from_toml(&read("merged/0003/manifest.toml")).unwrap().method.period(), 8);
     assert_eq!(read("whole/curves.csv").lines().count(), 1 + 8 * 5);
     let figure = read("whole/loss-time.svg");
     for label in ["tern-loco", "muloco", "period = 4", "period = 8", "time (s)", "(nats per byte)", "fault"] {
