@@ -1,5 +1,7 @@
 //! A new session's manifest before its rules are final, and with them its genesis digest and its signature.
 
+use std::path::PathBuf;
+
 use driftless_compute::sequences::is_token_file;
 use driftless_compute::shards::is_index;
 use driftless_presets::TermsError;
@@ -33,32 +35,35 @@ impl Draft {
     pub(super) fn new(
         mut manifest: Manifest,
         imported: Option<&[f32]>,
-        files: SessionFiles,
+        mut files: SessionFiles,
     ) -> Result<Draft, TermsError> {
         if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
             manifest.rules = manifest.rules.max(STRICT_RULES);
+        }
+        let state_of = |parameters| -> Result<State, TermsError> {
+            let charter = Charter::new(manifest.clone())?;
+            Ok(charter.genesis_with(parameters::to_fragments(&charter, parameters)?))
+        };
+        let imported = imported.map(state_of).transpose()?;
+        if let Some(state) = &imported {
+            let arrays = state.arrays.first().into_iter().flatten();
+            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
+            manifest.set_origin(Origin::Imported(files.pages.iter().map(|page| page.hash()).collect()));
         }
         let companions = files.companions.as_deref().map(list_file).transpose()?;
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported: None }
-            .with_parameters(imported)
+        Ok(Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported })
     }
 
-    /// Records the `imported` parameters, if any, once the fragments are final.
-    pub(super) fn with_parameters(self, imported: Option<&[f32]>) -> Result<Draft, TermsError> {
-        let Some(parameters) = imported else { return Ok(self) };
-        let Draft { mut manifest, mut files, .. } = self;
-        let charter = Charter::new(manifest.clone())?;
-        let state = charter.genesis_with(parameters::to_fragments(&charter, parameters)?);
-        let arrays = state.arrays.first().into_iter().flatten();
-        files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
-        let (companions, base) = (manifest.origin.companions().cloned(), manifest.origin.base().cloned());
-        let origin = Origin::Imported(files.pages.iter().map(|page| page.hash()).collect());
-        manifest.set_origin(origin.with_files(companions, base));
-        manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, files, imported: Some(state), ..self })
+    /// Adds a whole pretrained model, once the fragments are final.
+    pub(super) fn with_model(
+        self,
+        parameters: &[f32],
+        companions: Option<PathBuf>,
+    ) -> Result<Draft, TermsError> {
+        Draft::new(self.manifest, Some(parameters), SessionFiles { companions, ..self.files })
     }
 
     /// Moves the session to the requested rules, or else to the newest.

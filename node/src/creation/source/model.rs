@@ -87,7 +87,7 @@ fn draft(
     seed: [u8; 32],
     creator: Creator<'_>,
 ) -> Result<Draft, CommandError> {
-    let Start { preset, columns, tokenizer, parameters, files, prepared } = start;
+    let Start { preset, columns, tokenizer, parameters, mut files, prepared } = start;
     let (is_tuned, output) = (prepared.is_some(), creator.output);
     let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
     let requested = Overrides { method: Some(request.method(&preset.model)), ..request.overrides };
@@ -119,6 +119,7 @@ fn draft(
     if has_default_end {
         config.stop_at = Some(config.preset.training.budget_tokens);
     }
+    let model = parameters.map(|parameters| (parameters, files.companions.take()));
     let mut draft = config.draft(data, files, seed)?;
     draft.manifest.check().map_err(TermsError::from)?;
     if is_new_on_shared_text {
@@ -129,7 +130,10 @@ fn draft(
     if let Some(text) = forecast::worth(&settings, request, useful_peers) {
         output.note(&format!("plan: {text}"));
     }
-    (draft.manifest, draft.around) = (settings.manifest, Some(settings.around));
+    draft.manifest = settings.manifest;
+    if let Some((parameters, companions)) = model {
+        draft = draft.with_model(&parameters, companions)?;
+    }
     if request.sites.are_private && request.has_newest_rules() {
         let samples = tokens / u64::from(request.peers.count()) / u64::from(draft.manifest.model.context());
         let mut extensions = draft.manifest.extensions();
@@ -139,8 +143,8 @@ fn draft(
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }
-    draft.has_default_end = has_default_end;
-    Ok(draft.with_parameters(parameters.as_deref())?)
+    (draft.has_default_end, draft.around) = (has_default_end, Some(settings.around));
+    Ok(draft)
 }
 
 /// Gives EF21 the step size that was derived from the data.
