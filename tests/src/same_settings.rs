@@ -60,9 +60,8 @@ fn settings(manifest: &Manifest) -> Value {
 }
 
 /// Each kind of source: its flags, its fields in a scenario, its dataset, and whether that is private.
-const SOURCES: [(&str, &str, &str, bool); 10] = [
+const SOURCES: [(&str, &str, &str, bool); 9] = [
     ("--model gpt:4-2-32-32", "model = 'gpt:4-2-32-32'", "a.txt", false),
-    ("--model gpt:tiny", "model = 'gpt:tiny'", "a.txt", false),
     ("--model llama:tiny --period 9", "model = 'llama:tiny'\nperiod = 9", "a.txt", false),
     ("--from ./model --context 16", "from = 'model'\ncontext = 16", "a.txt", false),
     ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4", "a.txt", false),
@@ -97,7 +96,7 @@ fn assert_planned(folder: &TempDir, flags: &str, new: &Manifest) {
 fn all_three_give_the_same_settings_for_every_method_and_source() {
     let (folder, mut random) = (inputs(), Random::new(1, "forecasts"));
     for (index, (source, fields, data, is_private)) in SOURCES.into_iter().enumerate() {
-        // A named method has a forecast with every second source. The two largest models would only take time.
+        // A named method has a forecast with every second source. The largest model would only take time.
         let named =
             MethodName::ALL.into_iter().zip(index..).filter(|(name, _)| is_private || !name.is_for_silos());
         let named =

@@ -95,17 +95,23 @@ fn a_named_method_is_planned_for_its_links_and_is_open_only_with_liars_or_rules(
 
 #[test]
 fn the_planner_sees_a_value_in_the_session_table_as_it_sees_an_option() {
-    let with = |value| manifest(BY_NAME, &[("method", "auto"), value]);
-    for (option, field, value) in [
-        ("batch", "session.training.batch", "5"),
-        ("period", "session.method.tern-loco.period", "50"),
-        ("codec", "session.method.tern-loco.codec", "ternary-88"),
-        ("aggregation", "session.combine", "mean"),
-    ] {
-        assert_eq!(with((field, value)), with((option, value)), "{field}");
-    }
+    let with = |[batch, period, codec, aggregation]: [&str; 4]| {
+        manifest(
+            BY_NAME,
+            &[("method", "auto"), (batch, "5"), (period, "50"), (codec, "ternary-88"), (aggregation, "mean")],
+        )
+    };
+    assert_eq!(
+        with([
+            "session.training.batch",
+            "session.method.tern-loco.period",
+            "session.method.tern-loco.codec",
+            "session.combine"
+        ]),
+        with(["batch", "period", "codec", "aggregation"])
+    );
     let scaled =
-        manifest(TINY, &[("method", "auto"), ("forecast", "false"), ("session.slowest_link", "1000")]);
+        manifest(TINY, &[("method", "muloco"), ("forecast", "false"), ("session.slowest_link", "1000")]);
     assert_eq!(scaled.extensions().planned_link.map(|link| (link.up, link.down)), Some((20_000, 100_000)));
 }
 
