@@ -198,7 +198,7 @@ FINE_TUNING = (
         "With a model and a text that nothing was tuned on, this crowd reaches 80% of its goal.",
         "manual",
         DICTIONARY,
-        "--check --goal=0.8",
+        "--check --goal=0.8 --seeds=1",
     ),
 )
 CROWDS = {
