@@ -112,6 +112,12 @@ impl LinkBudget {
         with_overhead(self.time(up, 0) + self.time(0, (update * self.selected(load)).max(result)))
     }
 
+    /// The time in which all contributors push a round's updates to the voters of an encoded mean.
+    pub(crate) fn pushes(&self, load: Load) -> Span {
+        let update = self.bytes(load).update;
+        self.time(update * load.voters, update * self.selected(load))
+    }
+
     /// The time in which this many `peers` download a snapshot from the members.
     pub(crate) fn snapshot_time(&self, load: Load, peers: u64) -> Span {
         with_overhead(self.time(self.snapshot.saturating_mul(peers.div_ceil(load.members)), self.snapshot))

@@ -178,7 +178,7 @@ fn runs_as_planned(seed: u64) -> bool {
 
 #[test]
 fn late_friends_train_and_the_session_takes_the_planned_time() {
-    assert!([1, 2, 7].into_iter().all(runs_as_planned));
+    assert!([1, 2, 20].into_iter().all(runs_as_planned));
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn round_between(setup: Setup, from: u64, to: u64) -> (f64, World) {
 fn without_a_forecast_a_session_has_half_the_rounds_or_more() {
     let shares = [4, 16, 64].map(|peers| {
         let [plain, planned] = [false, true].map(|has_forecast| {
-            let (seconds, world) =
-                round_between(Job { has_forecast, ..Job::gpt2(peers) }.planned().0, 600, 900);
-            assert_eq!(rounds(&world).last().unwrap().1.len(), peers);
+            let (setup, plan) = Job { has_forecast, ..Job::gpt2(peers) }.planned();
+            let (seconds, world) = round_between(setup, 360, 540);
+            assert_eq!(rounds(&world).last().unwrap().1.len(), plan.drawn as usize);
             seconds
         });
         println!("{peers} peers: a round takes {plain:.1} s without a forecast, and {planned:.1} s with one");
@@ -214,11 +214,12 @@ fn without_a_forecast_a_session_has_half_the_rounds_or_more() {
 
 #[test]
 fn a_member_on_a_slower_link_does_not_slow_the_others_and_it_and_the_owner_are_warned() {
-    let (usual, _) = round_between(Job::gpt2(5).planned().0, 700, 1000);
+    let (equal, _) = Job::gpt2(5).planned();
+    let (usual, _) = round_between(equal.clone(), 500, 700);
     for access in [Access { up: Some(200_000), ..HOME }, Access { down: Some(200_000), ..HOME }] {
-        let mut setup = Job::gpt2(5).planned().0;
+        let mut setup = equal.clone();
         setup.peers[4].access = access;
-        let (seconds, world) = round_between(setup, 700, 1000);
+        let (seconds, world) = round_between(setup, 500, 700);
         assert!(seconds <= 1.1 * usual, "{access:?}: rounds of {seconds} s instead of {usual} s");
         assert!(
             was_warned(

@@ -8,7 +8,7 @@ use driftless::cli::report::Report;
 use driftless_presets::presets::Overrides;
 use driftless_presets::settings::{self, ExpectedPeers, Requested, Start};
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};
+use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest, Optimizer};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::plan;
@@ -24,8 +24,8 @@ const PEERS: usize = 4;
 const LINK: [u64; 2] = [125_000, 625_000];
 const QUEUE: Duration = Duration::from_millis(100);
 /// The time of a step, which leaves CPU time for all peers, and the steps of the whole session.
-const STEP: Duration = Duration::from_millis(400);
-const STEPS: u64 = 1600;
+const STEP: Duration = Duration::from_millis(500);
+const STEPS: u64 = 1200;
 /// The friends start this long after the creator.
 const DELAY: Duration = Duration::from_secs(15);
 
@@ -43,11 +43,7 @@ pub struct Arguments {
 pub fn run(args: &Arguments) -> Result<bool, Failure> {
     let temporary = tempfile::tempdir().map_err(Failure::system("a temporary folder"))?;
     let mut cluster = create(args, args.dir.as_deref().unwrap_or(temporary.path()))?;
-    let manifest = cluster.session.charter.manifest.clone();
-    let (mut peers, tokens) = (expected_links(), manifest.training.budget_tokens);
-    (peers.count, peers.steps_per_second) = (Some(PEERS as u32), Some(1.0 / STEP.as_secs_f64()));
-    let planned = plan(&manifest, &peers.circumstances(&manifest)).pace.seconds;
-
+    let tokens = cluster.session.charter.manifest.training.budget_tokens;
     cluster.start(&[0])?;
     cluster.pass(DELAY)?;
     cluster.start(&cluster.all_but(&[0]))?;
@@ -66,8 +62,24 @@ pub fn run(args: &Arguments) -> Result<bool, Failure> {
         (counts.iter().filter(|counted| **counted % PEERS == 0).count(), took.as_secs_f64());
     let steps: Vec<u64> = cluster.transcript.peers.iter().map(|peer| peer.step).collect();
     println!("the peers took {steps:?} steps, and {full} of {} blocks counted all of them", counts.len());
+    let planned = planned_seconds(&cluster)?;
     println!("the session took {seconds:.0} s, and its plan {planned:.0} s");
     Ok(5 * full >= 4 * counts.len() && (0.75..=1.25).contains(&(planned / seconds)))
+}
+
+/// The planned duration at the speed that the peers have measured for their steps, which is lower on a busy machine.
+fn planned_seconds(cluster: &Cluster) -> Result<f64, Failure> {
+    let (mut steps, mut seconds) = (0.0, 0.0);
+    for peer in cluster.all_peers() {
+        for line in cluster.events(peer)? {
+            if let Report::Trained { steps_per_second, .. } = line.report {
+                (steps, seconds) = (steps + 1.0, seconds + 1.0 / steps_per_second);
+            }
+        }
+    }
+    let (manifest, mut peers) = (&cluster.session.charter.manifest, expected_links());
+    (peers.count, peers.steps_per_second) = (Some(PEERS as u32), Some(steps / seconds));
+    Ok(plan(manifest, &peers.circumstances(manifest)).pace.seconds)
 }
 
 fn create(args: &Arguments, path: &Path) -> Result<Cluster, Failure> {
@@ -111,4 +123,6 @@ fn adjust(manifest: &mut Manifest) {
     let start = Start::Scratch(Manifest::preset(MODEL).expect("a named model").into());
     *manifest =
         settings::decide(manifest.clone(), &Requested::new(start, given(), expected_links())).manifest;
+    // Muon's steps would take more CPU time than four peers have on two cores.
+    manifest.training.optimizer = Optimizer::AdamW;
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Collect;
+use super::slow_links::late_members;
 use crate::agreed::block::{Block, Height, Item};
 use crate::agreed::link_budget::{CATCH_UP_SPEED, LinkBudget, Load};
 use crate::basics::holdings::{Tell, report_size};
@@ -34,7 +35,7 @@ const MAX_SEEDED: usize = 8;
 pub(super) struct Backpressure {
     /// The height of each recent closing that counted updates. Other blocks cost next to no bandwidth.
     closings: VecDeque<Height>,
-    /// When the last block with such closings was applied, and their streams.
+    /// When the time for the last block with such closings began, and their streams.
     latest: (Time, Vec<u16>),
     peers: BTreeMap<PeerKey, Laggard>,
 }
@@ -179,11 +180,17 @@ impl Collect {
         closings.extend(streams.iter().map(|_| block.height));
         closings.drain(..closings.len().saturating_sub(MAX_CLOSINGS));
         if !streams.is_empty() {
-            *latest = (now, streams);
+            // Links also work while the voters decide a block that was held.
+            let deciding =
+                self.slots.held_until.map(|until| now.since(until).min(Span(until.since(latest.0).0 / 2)));
+            *latest = (Time(now.0 - deciding.unwrap_or_default().0), streams);
         }
         peers.retain(|key, _| cx.is_voter() && counted_rounds(cx, key) < RELIABLE_ROUNDS);
+        for key in late_members(cx, &self.slots) {
+            peers.entry(key).or_default().is_too_slow = true;
+            self.slow_links.report(cx, key);
+        }
         self.slots.held_until = self.backpressure.held_until(cx);
-        self.slow_links.report_late_members(cx, &self.slots);
     }
 
     /// Stops leaving time for a peer that has disconnected.

@@ -26,18 +26,6 @@ impl SlowLinks {
         self.0.remove(peer);
     }
 
-    /// Reports the members whose updates keep coming too late.
-    pub(super) fn report_late_members(&mut self, cx: &mut Context, slots: &Slots) {
-        for key in slots.stragglers() {
-            let member =
-                cx.state.control.member(&key).filter(|_| cx.is_voter() && cx.connected.contains(&key));
-            let misses = member.is_some_and(|member| member.missed.iter().any(|missed| *missed > 0));
-            if misses && slots.late_rounds(cx.ground(), &key) >= LATE_ROUNDS {
-                self.report(cx, key);
-            }
-        }
-    }
-
     /// Reports this voter's finding to the peer and to the owner.
     pub(super) fn report(&mut self, cx: &mut Context, peer: PeerKey) {
         if self.note(cx, peer) {
@@ -78,4 +66,15 @@ impl SlowLinks {
         }
         true
     }
+}
+
+/// The connected members whose updates keep coming too late, if this peer votes.
+pub(super) fn late_members(cx: &Context, slots: &Slots) -> BTreeSet<PeerKey> {
+    let mut late = slots.stragglers();
+    late.retain(|key| {
+        let member = cx.state.control.member(key).filter(|_| cx.is_voter() && cx.connected.contains(key));
+        let misses = member.is_some_and(|member| member.missed.iter().any(|missed| *missed > 0));
+        misses && slots.late_rounds(cx.ground(), key) >= LATE_ROUNDS
+    });
+    late
 }

@@ -11,6 +11,7 @@ use super::message::Message;
 use super::readiness::Readiness;
 use crate::agreed::block::{Height, Join, Leave, Role, Stand};
 use crate::agreed::election::{CANDIDATE_SLOTS, FEWEST, QUICK_SLOTS};
+use crate::agreed::link_budget::Load;
 use crate::agreed::transition;
 use crate::basics::identity::Domain;
 use crate::basics::time::{Span, Time};
@@ -112,8 +113,10 @@ impl Participation {
     /// This peer's candidacy, if the chain does not reflect it yet. A voter does not ask for another
     /// seat.
     fn pending_candidacy(&self, cx: &Context, readiness: Readiness) -> Option<bool> {
-        let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))?;
         let member = cx.state.control.member(&cx.me)?;
+        // The first seats are filled before most members have declared a bandwidth.
+        let is_fit = member.counted >= CANDIDATE_SLOTS || !self.is_below_planned_link(cx);
+        let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))? && is_fit;
         let may = readiness.may_sign() && self.ending.is_none() && readiness.knows_itself();
         let may = may && (!stands || transition::may_stand(&cx.charter, &cx.state.control, &cx.me));
         let is_due = || !stands || member.counted >= self.slots_before_standing(cx);
@@ -136,6 +139,15 @@ impl Participation {
             true => QUICK_SLOTS + slowness / 2,
             false => CANDIDATE_SLOTS + SLOTS_PER_DOUBLING * slowness,
         }
+    }
+
+    /// Whether this peer's pushes take over twice as long as on the planned link, and a second for their round trips.
+    fn is_below_planned_link(&self, cx: &Context) -> bool {
+        let Some(budget) = cx.charter.link_budget.filter(|_| cx.charter.features.fast_voters) else {
+            return false;
+        };
+        let push = cx.charter.share_of(0, budget.pushes(Load::of(&cx.state.control)));
+        self.push_time > push.times(2 * cx.charter.manifest.overlapping_slots() as u64) + Span::seconds(1)
     }
 
     /// When this peer next repeats a request to join, to leave or for a seat.
