@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use driftless_presets::settings::{ExpectedPeers, Settings, decide, default_tokens};
-use driftless_protocol::agreed::manifest::{Admission, Data, Manifest};
+use driftless_protocol::agreed::manifest::{Admission, Data, DataFile, Manifest};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::planner::{Circumstances, Line, ON_A_LINE, plan};
 
@@ -56,7 +56,8 @@ pub(crate) fn settings(
     requested.overrides = overrides;
     let mut draft = draft(request, tuned, overrides)?;
     if !overrides.method.is_some_and(|name| name.is_for_silos()) {
-        draft.data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
+        let file = DataFile { name: "dataset".into(), length: 1, root: Default::default() };
+        draft.data = Data::Public { files: vec![file], samples_per_epoch: 1 };
     }
     Ok(decide(
         Manifest { admission: Admission::Invitation { issuer: Default::default() }, ..draft },

@@ -84,13 +84,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The number of peers that the token budget can use, if the worth is known. This repeats the search several times.
+    /// The number of peers that the token budget of a run from scratch can use. This repeats the search several times.
     #[must_use]
     pub fn useful_peers(&self) -> Option<u32> {
         let mut search = Search { is_for_any_crowd: false, ..self.search.clone() };
         let speed = search.at_its_batch(self.manifest.clone(), search.crowd.around).around.steps_per_second;
         search.crowd.around.steps_per_second *= self.around.steps_per_second / speed;
-        self.worth.map(|_| search.useful_peers())
+        (search.recipe == Recipe::Scratch).then(|| search.useful_peers())
     }
 
     /// What the same session is worth if its voters turn out to have this link.

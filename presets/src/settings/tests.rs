@@ -151,10 +151,7 @@ fn a_job_that_is_too_short_for_a_crowd_keeps_its_steps() {
 fn a_job_with_very_few_rounds_gets_the_finest_codecs() {
     let manifest =
         Job { tokens: 300_000, ..Job::plain(Kind::Full, "gpt:3-8-2048-512") }.manifest(Overrides::default());
-    assert_eq!(
-        [manifest.method.encoding(), manifest.combine.to_string()],
-        ["ternary-768", "encoded-mean-ternary-768"]
-    );
+    assert_eq!([manifest.method.encoding(), manifest.combine.to_string()], ["ternary-768", "mean"]);
     assert!(manifest.method.period() <= 5, "the job has 73 steps");
 }
 

@@ -3,6 +3,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `scenario.toml` | the scenario as it was read |
+//! | `manifest.toml` | the session's manifest |
 //! | `summary.json` | seed, end, trace: what `run --json` prints last |
 //! | `events.jsonl` | all peers' events, in order of time |
 //! | `heights.csv` | every height: when it was decided, what it closed, who was counted |
@@ -108,7 +109,7 @@ pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(
     let is_replaced = |name: &str| match name {
         "scenario.toml" => !is_unchanged,
         "summary.json" | "events.jsonl" | "heights.csv" | "peers.csv" | "report.html" => true,
-        "validation.csv" => true,
+        "validation.csv" | "manifest.toml" => true,
         _ => name.ends_with(".svg"),
     };
     let named = Scenario::parse(text).map(|scenario| scenario.located_at(source).input_files());

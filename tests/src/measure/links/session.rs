@@ -94,7 +94,7 @@ fn simulated() -> Result<f64, Failure> {
         )
     };
     let scenario = format!(
-        "name = 'links'\nmethod = 'tern-loco'\nperiod = 3\nduration = '15min'\n\
+        "name = 'links'\nmethod = 'tern-loco'\nperiod = 3\nforecast = false\nduration = '15min'\n\
          [cost-model]\nparameters = 834304\nloss = [[0, 5.5]]\n\
          [network]\nlatency = '{LATENCY}ms'\nloss = {LOSS}\noverhead = true\n{}{}",
         group("voter"),

@@ -239,12 +239,15 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         chosen => chosen.iter().copied().map(Some).collect(),
     };
     let limits = Limits { memory: options.memory, disk: options.disk };
-    let decided =
-        |tuned, method| forecast::settings(request, tuned, Overrides { method, ..request.overrides });
-    let estimated = |tuned, method| Planned::new(&decided(tuned, method)?, options, limits);
+    let decided = |method| forecast::settings(request, tuned, Overrides { method, ..request.overrides });
+    let chosen = options.method.is_empty().then(|| decided(None).ok()).flatten();
+    let estimated = |method| match (method, &chosen) {
+        (None, Some(chosen)) => Planned::new(chosen, options, limits),
+        _ => Planned::new(&decided(method)?, options, limits),
+    };
     let (mut planned, mut impossible) = (Vec::new(), Vec::new());
     for name in &names {
-        match estimated(tuned, *name) {
+        match estimated(*name) {
             Ok(one) => planned.push(one),
             Err(error) => impossible.push((name.unwrap_or(MethodName::TernLoCo), error)),
         }
@@ -269,9 +272,8 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
-    let has_default = options.method.is_empty() && planned[0].manifest.model.is_of_texts();
-    let default =
-        has_default.then(|| print_default(&decided(tuned, None).ok()?, request, limits, output)).flatten();
+    let chosen = chosen.filter(|chosen| chosen.manifest.model.is_of_texts());
+    let default = chosen.and_then(|chosen| print_default(&chosen, request, limits, output));
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
@@ -299,7 +301,12 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
             let Planned { name, manifest: first, around, misfits, .. } = &planned[0];
             let near = match tuned {
                 Some(tuned) => tuned.nearest(|near| {
-                    estimated(Some(near), names[0]).is_ok_and(|near| near.misfits.is_empty())
+                    let draft = near.draft(Overrides { method: names[0], ..request.overrides });
+                    fits(
+                        draft.map(|draft| Manifest { slowest_link: first.slowest_link, ..draft }),
+                        around,
+                        limits,
+                    )
                 }),
                 None => nearest(first, Some(*name), around, limits)
                     .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
