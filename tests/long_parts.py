@@ -255,6 +255,7 @@ WORTH = {
         for suffix, about, base, text, options in FINE_TUNING
         if peers > 1 or suffix != "-long"
     },
+    "worth-estimates": Part("The planner gives the published estimates for large models.", checks.worth_estimates),
     "worth-tuning/smollm2": Part(
         "With LoRA, four simulated peers are worth two machines. It downloads SmolLM2.",
         checks.worth_of_smollm2,

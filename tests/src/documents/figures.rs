@@ -15,18 +15,26 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
         BENCHMARKS,
         &["| Real processes | {speed} | home | {peers} | {worth} |"],
     ),
-    (
-        "Simulated at {speed} tokens a second, {peers} peers are worth {worth} machines",
-        BENCHMARKS,
-        &["| Simulation | {speed} | home | {peers} | {worth} |"],
-    ),
     ("a small GPT with {peers} local processes", "reference/commands.md", &["peer processes; the first 16 vote [default: {peers};"]),
     ("The first build takes {least} to {most} CPU minutes", BENCHMARKS, &["`cargo build --release` | {least} to {most} CPU minutes"]),
     (
-        "Machines that {few}, {some} and {many} simulated peers are worth on a scale model of long runs, where latency is negligible. The defaults \
-         are tuned on its GPT of {size} parameters. | {of_few}, {of_some} and {of_many} | 1, with",
+        "| Job | {few} peers | {some} peers | {many} peers | Basis {rule} The example above, at {slow} tokens a second | {real} | | | measured {part} model, at \
+         {fast} tokens a second | {fast_few} | {fast_some} | | simulated {part} GPUs | {of_few} | {of_some} | {of_many} | simulated {part} LoRA of {large}B \
+         parameters, on {tokens}M tokens | {lora_few} | {lora_some} | | simulated {part} fine-tuning of {small}B parameters, on as many tokens | {full} | |",
         BENCHMARKS,
-        &["The model is a GPT of {size} parameters", "| scaled | {few} | {of_few} | ", "| scaled | {some} | {of_some} | ", "| scaled | {many} | {of_many} | "],
+        &[
+            "| Real processes | {slow} | home | {few} | {real} |",
+            "| Simulation | {fast} | home | {few} | {fast_few} |", "| Simulation | {fast} | home | {some} | {fast_some} |",
+            "| scaled | {few} | {of_few} | ", "| scaled | {some} | {of_some} | ", "| scaled | {many} | {of_many} | ",
+            "a real job of {tokens}M tokens",
+            "LoRA of {large}B at 1,500 tokens a second | {few} | {lora_few} |", "LoRA of {large}B at 1,500 tokens a second | {some} | {lora_some} |",
+            "All of {small}B at 10,000 tokens a second | {few} | {full} |",
+        ],
+    ),
+    (
+        "GPT-2 from scratch, at {speed} tokens a second | {few} | {some} | {many} | estimated",
+        "organizers/large-sessions.md",
+        &["(124M), {speed}, 10B | {few} | {some} | {many} |"],
     ),
     (
         "Bytes per token of a {size}M-parameter GPT with {peers} peers and the preset `tern-loco`, counting each update once | {bytes}, or {ratio} times fewer | \
@@ -51,11 +59,6 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     ),
     ("A round counts at most {peers} contributors", "organizers/large-sessions.md", &["A slot counts at most {peers} contributors"]),
     ("and beyond {peers} each adds little", BENCHMARKS, &["Beyond {peers} peers, each adds little"]),
-    (
-        "With large models, {peers} home GPUs are [estimated](docs/organizers/large-sessions.md#where-a-crowd-pays) to be worth {least} to {most}. ",
-        "organizers/large-sessions.md",
-        &["| 4 GPUs | 16 | {peers} |", "7.4 (10.4) | {least} (", "7.9 (10.0) | {most} ("],
-    ),
     (
         "The largest sessions had {simulated} contributors in the simulator, and {real} as real processes",
         BENCHMARKS,
