@@ -217,7 +217,8 @@ fn plan_and_bench_take_a_pretrained_model() {
     assert!(plan["roles"]["voter"]["disk"]["snapshots"].as_u64().unwrap() > 3_080_000_000, "{plan}");
     assert!(misfit(&["plan", "--from", from, "--memory", "8GB"]).contains("With --lora it fits"));
     assert!(
-        misfit(&["plan", "--from", from, "--lora", "--memory", "3GB"]).contains("With --base-bits 4 it fits")
+        misfit(&["plan", "--from", from, "--lora", "--memory", "3.3GB"])
+            .contains("With --base-bits 4 it fits")
     );
 }
 

@@ -7,6 +7,7 @@ use driftless_protocol::planner::{
 
 use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::fine_tuning::FineTuning;
+use crate::creation::forecast;
 use crate::creation::request::Request;
 use crate::creation::source::Source;
 use crate::daemon::settings::Config;
@@ -53,7 +54,9 @@ pub(super) fn check(
         Some(near) => near.to_string(),
         None => match (shape_of(&manifest.model).language(), &request.source) {
             (Some(shape), Source::Pretrained(model)) => {
-                let draft = |near: FineTuning| near.draft(request.overrides);
+                let draft = |near: FineTuning| {
+                    Ok(forecast::settings(request, Some(near), request.overrides)?.manifest)
+                };
                 FineTuning { shape, quantization: model.quantization }
                     .nearest(|near| fits(draft(near), &around, limits))
             }

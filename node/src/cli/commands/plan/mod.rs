@@ -301,12 +301,11 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
             let Planned { name, manifest: first, around, misfits, .. } = &planned[0];
             let near = match tuned {
                 Some(tuned) => tuned.nearest(|near| {
-                    let draft = near.draft(Overrides { method: names[0], ..request.overrides });
-                    fits(
-                        draft.map(|draft| Manifest { slowest_link: first.slowest_link, ..draft }),
-                        around,
-                        limits,
-                    )
+                    let given = Overrides { method: names[0], ..request.overrides };
+                    let settings = forecast::settings(request, Some(near), given);
+                    settings
+                        .and_then(|near| Planned::new(&near, options, limits))
+                        .is_ok_and(|near| near.misfits.is_empty())
                 }),
                 None => nearest(first, Some(*name), around, limits)
                     .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
