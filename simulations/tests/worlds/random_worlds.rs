@@ -135,7 +135,7 @@ fn the_search_covers_the_sessions_that_users_get() {
     covers("from scratch with a forecast", |it| it.extensions().tuned_for > Some(4));
     covers("lookahead", |it| it.extensions().lookahead.is_some());
     covers("an encoded mean", |it| it.extensions().fast_voters);
-    covers("LoRA", |it| it.extensions().rate_scaling.is_some());
+    covers("LoRA", |it| it.origin.base().is_some() && it.extensions().outer_gain);
     covers("full fine-tuning", |it| it.training.learning_rate == 5e-5);
     covers("scripts that share a dataset", |it| it.extensions().crowd_warmup.is_some());
     covers("scripts at sites", |it| it.model.is_external() && it.data.is_private());
