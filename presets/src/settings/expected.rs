@@ -104,7 +104,7 @@ impl ExpectedPeers {
         ExpectedPeers { peer_up: self.peer_up.or(up), peer_down: self.peer_down.or(down), ..self }
     }
 
-    /// The peers to plan the crowd's method for, so that it suits whoever comes.
+    /// The peers to plan the crowd's method for, so that it suits any number and speed of peers.
     pub(super) fn with_headroom(self, draft: &Manifest) -> ExpectedPeers {
         let around = self.circumstances(draft);
         let up = around.lines.contributor.up.limit();
