@@ -1,9 +1,9 @@
-//! Encrypts the gossip of a closed session.
+//! Encrypts the gossip of a session that is not public.
 //!
 //! Gossipsub shows its topics to every connected peer, and any subscriber receives their messages, so
 //! gossip is encrypted. The key is derived from the manifest, which only members have. After a member
-//! has been removed, it is also derived from a signature by the session's creator, which members share
-//! only with each other.
+//! has been removed from a closed session, it is also derived from a signature by the session's creator, which
+//! members share only with each other.
 
 use bincode::{Decode, Encode};
 use chacha20poly1305::aead::Aead;

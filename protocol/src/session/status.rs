@@ -124,7 +124,7 @@ impl Session {
         self.follow.ciphers.statement()
     }
 
-    /// Encrypts a message for gossip, if the session is closed.
+    /// Encrypts a message for gossip, unless the session is public.
     #[doc(alias = "encrypt")]
     pub fn encipher(&self, message: &Message) -> Vec<u8> {
         self.follow.ciphers.encipher(&self.cx, message)

@@ -84,6 +84,8 @@ pub struct Extensions {
     pub crowd_warmup: Option<f32>,
     /// The link that the session is planned for. Its blocks come no faster than members with this link can follow.
     pub planned_link: Option<PlannedLink>,
+    /// See [`Features::invited_readers`](super::Features::invited_readers).
+    pub invited_readers: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -153,6 +155,7 @@ impl Extensible for Extensions {
             lookahead,
             crowd_warmup,
             planned_link,
+            invited_readers,
             #[cfg(test)]
             example,
         } = self;
@@ -184,6 +187,7 @@ impl Extensible for Extensions {
             Field { name: "lookahead", since: Version(0, 3, 0), value: lookahead },
             Field { name: "crowd_warmup", since: Version(0, 3, 0), value: crowd_warmup },
             Field { name: "planned_link", since: Version(0, 4, 0), value: planned_link },
+            Field { name: "invited_readers", since: Version(0, 4, 0), value: invited_readers },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

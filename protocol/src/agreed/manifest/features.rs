@@ -82,6 +82,15 @@ pub struct Features {
     pub reserves: bool,
     /// Blocks come no faster than peers with this link can follow. It applies to periodic updates from a shared dataset.
     pub planned_link: Option<PlannedLink>,
+    /// The session is not closed, but its messages and data are only for peers that have an invitation or its manifest.
+    pub invited_readers: bool,
+}
+
+impl Features {
+    /// Whether any peer that connects can read the session, without an invitation.
+    pub fn is_public(&self) -> bool {
+        !self.closed && !self.invited_readers
+    }
 }
 
 impl Manifest {
@@ -160,6 +169,9 @@ impl Manifest {
             timed_rounds,
             tuned_for: self.extensions().tuned_for,
             closed,
+            invited_readers: self.extensions().invited_readers
+                && self.admission != Admission::Open
+                && !closed,
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),
             chunk_clipping: screened,

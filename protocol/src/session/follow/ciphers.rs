@@ -1,4 +1,4 @@
-//! Manages the gossip key of a closed session, which is rotated whenever a member is removed.
+//! Manages the gossip key of a session that is not public. In a closed session it is rotated whenever a member is removed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ use crate::session::message::Message;
 
 /// The ciphers that this peer knows.
 pub(in crate::session) struct Ciphers {
-    /// Keyed by the number of banned keys; empty in an open session.
+    /// Keyed by the number of banned keys; empty in a public session.
     known: BTreeMap<u32, Cipher>,
     statement: Option<Signed<Circle>>,
 }
 
 impl Ciphers {
     pub fn new(charter: &Charter) -> Ciphers {
-        let first = charter.is_closed().then(|| (0, Cipher::new(charter, None)));
+        let first = (!charter.features.is_public()).then(|| (0, Cipher::new(charter, None)));
         Ciphers { known: first.into_iter().collect(), statement: None }
     }
 
@@ -31,12 +31,14 @@ impl Ciphers {
 
     /// Whether this peer has a key for the message that no member has who was removed before it.
     pub fn may_gossip(&self, cx: &Context, message: &Message) -> bool {
-        self.cipher_for(cx, message)
-            .is_none_or(|(since, _)| since.saturating_add(removals(message)) >= out(cx))
+        !cx.charter.is_closed()
+            || self
+                .cipher_for(cx, message)
+                .is_none_or(|(since, _)| since.saturating_add(removals(message)) >= out(cx))
     }
 
     fn cipher_for(&self, cx: &Context, message: &Message) -> Option<(&u32, &Cipher)> {
-        let is_last = removals(message) > 0;
+        let is_last = cx.charter.is_closed() && removals(message) > 0;
         self.known.iter().rev().find(|(since, _)| !is_last || **since < out(cx))
     }
 
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
     use crate::agreed::block::{Block, Certificate, CertifiedBlock, Evidence, Revocation};
     use crate::agreed::committee::Committee;
-    use crate::agreed::manifest::{Admission, Data, Manifest, TABLE_RULES};
+    use crate::agreed::manifest::{Admission, Data, DataFile, EXTENSIBLE_RULES, Manifest, TABLE_RULES};
     use crate::basics::identity::{Hash, Signer};
     use crate::basics::time::Time;
     use crate::session::Options;
@@ -155,5 +157,28 @@ mod tests {
         ciphers.circle_received(&mut cx, statement);
         assert!(ciphers.may_gossip(&cx, &plain));
         assert_eq!(removed.decipher(&ciphers.encipher(&cx, &plain)), None);
+    }
+
+    #[test]
+    fn an_invited_session_keeps_its_gossip_key_after_a_removal() {
+        let creator = Signer::from_seed([1; 32]);
+        let committee = Committee::Elected { founder: creator.key() };
+        let file = DataFile { name: "text".into(), length: 1 << 20, root: Hash::of(b"text") };
+        let data = Data::Public { files: vec![file], samples_per_epoch: 1000 };
+        let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+        let admission = Admission::Invitation { issuer: creator.key() };
+        let mut manifest = Manifest { name: "plays".into(), rules: EXTENSIBLE_RULES, admission, ..manifest };
+        let mut extensions = manifest.extensions();
+        extensions.invited_readers = true;
+        manifest.set_extensions(extensions);
+        let charter = Charter::new(manifest).unwrap();
+        let (ciphers, first, state) =
+            (Ciphers::new(&charter), Cipher::new(&charter, None), charter.genesis_state());
+        let mut cx =
+            Context::new(Time(0), charter.into(), creator, Options::default(), state, Hash::default());
+        cx.state.control.convicted.push(PeerKey([7; 32]));
+        let message = block(Vec::new());
+        assert!(ciphers.may_gossip(&cx, &message));
+        assert_eq!(first.open(&ciphers.encipher(&cx, &message)), Some(message.to_bytes()));
     }
 }
