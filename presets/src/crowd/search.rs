@@ -293,7 +293,9 @@ impl Search {
         };
         let seats = self.seats.iter().enumerate().filter(|(index, seats)| *index == 0 || **seats <= most);
         let counts = seats.map(|(_, seats)| peers.voters.min(*seats)).chain([point.voters]);
-        let points = counts.filter(|voters| !is_encoded || *voters < peers.count()).flat_map(|voters| {
+        // Rounds are paced for a contributor's link, so seating every peer gains nothing from a voter's better one.
+        let may_seat_all = !is_encoded && voter <= contributor;
+        let points = counts.filter(|voters| may_seat_all || *voters < peers.count()).flat_map(|voters| {
             let may_forward =
                 is_encoded && voters > 2 && voter > contributor && self.recipe != Recipe::Preset;
             [false, may_forward].map(|forwarding| Point { voters, forwarding, ..point })

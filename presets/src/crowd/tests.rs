@@ -16,14 +16,18 @@ use crate::settings::{ExpectedPeers, Requested, Settings, Start, decide};
 
 /// What `new` chooses for invited peers on home links.
 fn settings(model: &str, tokens: u64, count: u32, speed: f64, spread: Option<f64>) -> Settings {
+    let peers =
+        ExpectedPeers { count: Some(count), tokens_per_second: Some(speed), spread, ..Default::default() };
+    settings_for(model, tokens, peers)
+}
+
+fn settings_for(model: &str, tokens: u64, peers: ExpectedPeers) -> Settings {
     let (mut preset, founder) = (Manifest::preset(model).unwrap(), PeerKey::default());
     preset.training.budget_tokens = tokens;
     let data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
     let draft = preset.clone().manifest(Committee::Elected { founder }, data);
     let draft =
         Manifest { admission: Admission::Invitation { issuer: founder }, stop_at: Some(tokens), ..draft };
-    let peers =
-        ExpectedPeers { count: Some(count), tokens_per_second: Some(speed), spread, ..Default::default() };
     decide(draft, &Requested::new(Start::Scratch(preset.into()), Overrides::default(), peers))
 }
 
@@ -58,6 +62,18 @@ fn more_peers_get_no_worse_a_plan() {
     let worths = [8, 12, 16, 24, 32, 128]
         .map(|peers| machines(&settings("gpt:2-4-256-256", 40_000_000, peers, 20_000.0, None)));
     assert!(worths.is_sorted_by(|fewer, more| 0.97 * fewer <= *more), "{worths:?}");
+}
+
+#[test]
+fn faster_voters_get_no_worse_a_plan() {
+    for count in [8, 16] {
+        let [home, fast] = [None, Some(Rate::bytes_per_second(125_000_000))].map(|link| {
+            let peers = ExpectedPeers { voter_up: link, voter_down: link, ..Default::default() };
+            let peers = ExpectedPeers { count: Some(count), tokens_per_second: Some(50_000.0), ..peers };
+            machines(&settings_for("gpt:4-12-768-256", 1_000_000_000, peers))
+        });
+        assert!(fast >= home, "{count} peers: {fast} against {home}");
+    }
 }
 
 /// The values are those of the table in docs/research/methods.md.
