@@ -7,6 +7,7 @@ use clap::Parser;
 use driftless_network::bandwidth::Rate;
 use driftless_network::control::both;
 use driftless_network::directory::PORT;
+use driftless_protocol::PeerKey;
 use driftless_protocol::basics::quantity::size;
 use libp2p::Multiaddr;
 
@@ -31,6 +32,14 @@ pub struct Arguments {
     /// Upload bandwidth limit of the mirror, such as 100Mbit.
     #[arg(long, value_name = "RATE", requires = "mirror")]
     pub up: Option<Rate>,
+    /// Also carry updates and files between peers that cannot connect directly, with at most this bandwidth for all of
+    /// them together, such as 20Mbit. This node cannot read them.
+    #[arg(long, value_name = "RATE")]
+    pub relay: Option<Rate>,
+    /// Carry only data to and from the peer with this key, such as a session's creator. `driftless identity` prints a
+    /// peer's key. May be repeated [default: the sessions of all connected peers].
+    #[arg(long, value_name = "KEY", requires = "relay", value_parser = key, value_delimiter = ',')]
+    pub relay_for: Vec<PeerKey>,
     /// Print the listening port as a line of JSON.
     #[arg(long)]
     pub json: bool,
@@ -66,6 +75,11 @@ impl Arguments {
     pub fn advertise(&self) -> Vec<Multiaddr> {
         self.advertise.iter().flat_map(|ip| both(SocketAddr::new(*ip, self.port))).collect()
     }
+}
+
+fn key(text: &str) -> Result<PeerKey, &'static str> {
+    PeerKey::from_hex(text.trim())
+        .ok_or("a key has 64 hexadecimal digits; run `driftless identity` on the peer to see it")
 }
 
 fn has_ipv6() -> bool {

@@ -1,8 +1,8 @@
 //! `driftless-bootstrap`: a publicly reachable node through which peers find each other.
 //!
 //! It relays messages for peers behind NAT and tests whether peers are dialable. Optionally it lists the open
-//! sessions of connected peers (`directory`) and serves their files to joining peers (`mirror`). It stores
-//! only its key and a cache.
+//! sessions of connected peers (`directory`) and serves their files to joining peers (`mirror`), and carries
+//! data between peers that cannot connect directly. It stores only its key and a cache.
 
 #![allow(unreachable_pub, reason = "a program has no public API")]
 
@@ -18,6 +18,7 @@ use std::time::Duration;
 use clap::Parser;
 use driftless_network::control::{Control, ControlConfig, ControlError, ControlEvent, Limits, ReplyHandle};
 use driftless_network::directory::DIRECTORY;
+use driftless_network::relay::DataRelay;
 use driftless_network::spool::Spool;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
@@ -83,7 +84,10 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         agent: concat!("driftless-bootstrap/", env!("CARGO_PKG_VERSION")).to_owned(),
         limits: limits(),
     };
-    let (control, events) = Control::start(config).await?;
+    let (control, events) = match arguments.relay {
+        Some(cap) => DataRelay::new(cap, arguments.relay_for.clone()).start(config).await?,
+        None => Control::start(config).await?,
+    };
     control.serve_all();
     let mirror = match arguments.mirror {
         Some(room) => Some(Mirror::open(&folder, seed, &arguments, room, &control)?),
@@ -94,6 +98,15 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         println!("{{\"event\":\"listening\",\"port\":{}}}", arguments.port);
     } else {
         println!("listening on port {}; peers connect with --bootstrap HOST:{0}", arguments.port);
+        match (arguments.relay, arguments.relay_for.is_empty()) {
+            (None, _) => {
+                println!("relaying messages only; add --relay 20Mbit for peers that cannot connect directly")
+            }
+            (Some(cap), true) => {
+                println!("relaying data ({cap}) for any peer; --relay-for KEY restricts that")
+            }
+            (Some(cap), false) => println!("relaying data ({cap}) to and from the peers of --relay-for"),
+        }
     }
     let service = Service {
         control: control.clone(),

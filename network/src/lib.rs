@@ -3,6 +3,7 @@
 //! - [`control`] is the control plane. It carries small messages, requests and gossip over libp2p, with NAT traversal.
 //! - [`blobs`] is the data plane. It transfers updates, snapshots and datasets over QUIC. A blob is named by its BLAKE3
 //!   hash, and is verified while it streams to disk.
+//! - [`relay`] carries the data plane between peers that cannot connect to each other.
 //! - [`bandwidth`] has the token buckets that cap upload and download rates.
 //!
 //! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `docs/protocol/wire-format.md` specifies the
@@ -33,6 +34,7 @@ pub mod disk_use;
 #[doc(hidden)]
 pub mod fuzz;
 mod permits;
+pub mod relay;
 #[doc(hidden)]
 pub mod spool;
 

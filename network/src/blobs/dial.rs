@@ -1,4 +1,4 @@
-//! Makes a new connection with a peer: over UDP, or through a tunnel if that is slow to succeed or fails.
+//! Makes a new connection with a peer: over UDP, else through a tunnel to it, else through a data relay.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, TransportConfig
 
 use super::peers::SourceError;
 use super::transport;
-use super::tunnels::{NEW_TUNNEL, Tunnels, is_tunnel};
+use super::tunnels::{NEW_TUNNEL, Opened, Tunnels, is_tunnel};
 use super::wire::CLOSE_REFUSED;
 use crate::bandwidth::Caps;
 
@@ -22,6 +22,12 @@ const MAX_ADDRESSES: usize = 8;
 const STAGGER: Duration = Duration::from_millis(250);
 /// A dial ends after this long.
 const DIAL: Duration = Duration::from_secs(10);
+
+/// How long direct paths are tried alone: long enough for hole punching, which may need the third packet.
+const HEAD_START: Duration = Duration::from_secs(5);
+/// Data relays that are tried, and the time between them.
+const MAX_RELAYS: u32 = 4;
+const RELAY_STAGGER: Duration = Duration::from_secs(1);
 
 /// What a data plane dials with.
 pub(crate) struct Dialer<'a> {
@@ -39,8 +45,21 @@ impl Dialer<'_> {
         udp.take(MAX_ADDRESSES).chain(self.tunnels.can_open().then_some(NEW_TUNNEL)).collect()
     }
 
-    /// Tries [`candidates`](Self::candidates). If all fail, the error is that of UDP.
+    /// Tries [`candidates`](Self::candidates), and then the data relays. If all fail, the error is that of UDP.
     pub(crate) async fn dial(
+        &self,
+        peer: PeerKey,
+        candidates: &[SocketAddr],
+    ) -> Result<Connection, SourceError> {
+        let directly = Box::pin(self.directly(peer, candidates));
+        if !candidates.contains(&NEW_TUNNEL) {
+            return directly.await;
+        }
+        with_fallback(directly, tokio::time::sleep(HEAD_START), self.through_relay(peer)).await
+    }
+
+    /// Tries [`candidates`](Self::candidates) without a relay.
+    pub(crate) async fn directly(
         &self,
         peer: PeerKey,
         candidates: &[SocketAddr],
@@ -48,30 +67,7 @@ impl Dialer<'_> {
         let Some(udp) = candidates.strip_suffix(&[NEW_TUNNEL]) else {
             return self.over_udp(peer, candidates).await;
         };
-        let over_udp = self.over_udp(peer, udp);
-        tokio::pin!(over_udp);
-        let failed = tokio::select! {
-            dialed = &mut over_udp => match dialed {
-                Ok(connection) => return Ok(connection),
-                Err(error) => Some(error),
-            },
-            () = self.tunnels.due(&peer) => None,
-        };
-        if let Some(error) = failed {
-            return self.through_tunnel(peer).await.ok_or(error);
-        }
-        let through_tunnel = self.through_tunnel(peer);
-        tokio::pin!(through_tunnel);
-        tokio::select! {
-            dialed = &mut over_udp => match dialed {
-                Ok(connection) => Ok(connection),
-                Err(error) => through_tunnel.await.ok_or(error),
-            },
-            dialed = &mut through_tunnel => match dialed {
-                Some(connection) => Ok(connection),
-                None => over_udp.await,
-            },
-        }
+        with_fallback(self.over_udp(peer, udp), self.tunnels.due(&peer), self.through_tunnel(peer)).await
     }
 
     async fn over_udp(&self, peer: PeerKey, addresses: &[SocketAddr]) -> Result<Connection, SourceError> {
@@ -80,14 +76,35 @@ impl Dialer<'_> {
     }
 
     async fn through_tunnel(&self, peer: PeerKey) -> Option<Connection> {
-        let tunnel = self.tunnels.open(&peer).await?;
+        let connection = self.handshake(peer, self.tunnels.open(&peer).await?).await?;
+        tracing::info!(peer = %peer.short(), "UDP does not reach this peer's data port: blobs use the control connection");
+        Some(connection)
+    }
+
+    async fn through_relay(&self, peer: PeerKey) -> Option<Connection> {
+        let mut attempts = FuturesUnordered::new();
+        for (index, relay) in (0..MAX_RELAYS).zip(self.tunnels.relays_to(&peer)) {
+            attempts.push(async move {
+                tokio::time::sleep(RELAY_STAGGER * index).await;
+                self.handshake(peer, self.tunnels.open_relayed(&relay, peer).await?).await
+            });
+        }
+        loop {
+            if let Some(connection) = attempts.next().await? {
+                tracing::info!(peer = %peer.short(), "no direct path leads to this peer: blobs use a relay");
+                return Some(connection);
+            }
+        }
+    }
+
+    /// Connects to `peer` through a tunnel, which stays open as long as the connection.
+    async fn handshake(&self, peer: PeerKey, tunnel: Opened) -> Option<Connection> {
         let address = [tunnel.address()];
         let config = self.config(&peer, transport::tunnelled(self.caps, true)).ok()?;
         let connection = tokio::select! {
             dialed = first_to_answer(self.endpoint, config, peer, &address) => dialed.ok()?,
             () = self.tunnels.closed(address[0]) => return None,
         };
-        tracing::info!(peer = %peer.short(), "UDP does not reach this peer's data port: blobs use the control connection");
         let watched = connection.clone();
         tokio::spawn(async move {
             watched.closed().await;
@@ -99,6 +116,27 @@ impl Dialer<'_> {
     fn config(&self, peer: &PeerKey, settings: Arc<TransportConfig>) -> Result<ClientConfig, SourceError> {
         transport::client(self.pair, peer, settings)
             .map_err(|error| SourceError::Unreachable(error.to_string()))
+    }
+}
+
+/// The first connection that either way gives, or the error of `preferred`. `fallback` starts when the head start is over or
+/// `preferred` has failed.
+async fn with_fallback(
+    preferred: impl Future<Output = Result<Connection, SourceError>>,
+    head_start: impl Future<Output = ()>,
+    fallback: impl Future<Output = Option<Connection>>,
+) -> Result<Connection, SourceError> {
+    tokio::pin!(preferred, fallback);
+    let dialed = tokio::select! {
+        dialed = &mut preferred => dialed,
+        dialed = async { head_start.await; fallback.as_mut().await } => match dialed {
+            Some(connection) => return Ok(connection),
+            None => return preferred.await,
+        },
+    };
+    match dialed {
+        Ok(connection) => Ok(connection),
+        Err(error) => fallback.await.ok_or(error),
     }
 }
 

@@ -108,8 +108,11 @@ impl DataPlane {
         least_rate: u64,
     ) -> Result<Fetched, FetchError> {
         let inner = &self.inner;
-        // It may be that the others can never be dialled from here.
-        sources.sort_by_key(|source| inner.peers.live(&source.peer).is_none());
+        // Direct connections come first, then relayed ones. It may be that the others can never be dialled from here.
+        sources.sort_by_cached_key(|source| {
+            let route = inner.peers.route(&source.peer);
+            (route.is_none(), route)
+        });
         if length > MAX_BLOB {
             return Err(FetchError::TooLong { length });
         }

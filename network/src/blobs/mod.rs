@@ -12,7 +12,7 @@
 //! | `socket`, `transport` | bytes counted and capped; QUIC and TLS settings |
 //! | `congestion` | how fast a connection sends |
 //! | `tunnels` | the same packets over a control connection, where UDP does not get through |
-//! | `peers`, `dial` | the connection cache; how a new connection is made |
+//! | `peers`, `dial`, `route` | the connection cache; how a new connection is made; leaving a relay |
 //! | `wire`, `transfer` | headers; slices between stream and disk |
 //! | `plane`, `accept`, `serve`, `pace` | the endpoint; admission; incoming requests; their minimum speed |
 //! | `fetch`, `schedule`, `push` | outgoing requests |
@@ -33,6 +33,7 @@ mod partial;
 mod peers;
 mod plane;
 mod push;
+mod route;
 mod schedule;
 mod serve;
 mod socket;
@@ -43,7 +44,7 @@ mod transfer;
 mod transport;
 #[allow(unreachable_pub)]
 mod tree;
-mod tunnels;
+pub(crate) mod tunnels;
 mod uplink;
 pub(crate) mod wire;
 
@@ -52,6 +53,7 @@ pub use files::{OpenBlob, outboard_of};
 pub use peers::{Source, SourceError};
 pub use plane::{BindError, BlobEvent, DataPlane, DataSocket, Hooks, Welcome};
 pub use push::{PushError, Pushed};
+pub use route::Route;
 pub use socket::Traffic;
 pub use store::{BlobStore, OUTBOARD_FROM, StoreError};
 pub use transport::IdentityError;

@@ -11,6 +11,7 @@ use quinn::{Connection, ConnectionError, VarInt};
 use tokio::sync::Notify;
 
 use super::dial::Dialer;
+use super::route::Route;
 use super::transport::MAX_STREAMS;
 use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 
@@ -95,6 +96,8 @@ impl From<ConnectionError> for SourceError {
 #[derive(Default)]
 pub(crate) struct Peer {
     dialing: Mutex<Vec<SocketAddr>>,
+    /// The addresses of its latest [`Source`].
+    addresses: Mutex<Vec<SocketAddr>>,
     /// A connection was opened, or a dial ended.
     news: Notify,
     connections: Mutex<Vec<(Instant, Connection)>>,
@@ -116,11 +119,11 @@ impl Peer {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest connection that is not known to be dead.
+    /// Of the connections that are not known to be dead, the newest on the best route.
     fn live(&self) -> Option<Connection> {
         let connections = self.lock();
-        let mut newest = connections.iter().rev().map(|(_, connection)| connection);
-        newest.find(|connection| connection.close_reason().is_none()).cloned()
+        let newest = connections.iter().rev().map(|(_, connection)| connection);
+        newest.filter(|connection| connection.close_reason().is_none()).cloned().min_by_key(Route::of)
     }
 
     /// The connection, as soon as either side has opened one.
@@ -150,6 +153,10 @@ impl Peer {
 
     fn dialing(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
         self.dialing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts dialing those addresses that are not being dialed yet.
@@ -220,6 +227,16 @@ impl Peers {
         self.lock().get(peer)?.live()
     }
 
+    /// The best route to a peer, if it is connected.
+    pub(crate) fn route(&self, peer: &PeerKey) -> Option<Route> {
+        self.live(peer).as_ref().map(Route::of)
+    }
+
+    /// Where a connected peer was last said to listen.
+    pub(crate) fn addresses(&self, peer: &PeerKey) -> Vec<SocketAddr> {
+        self.lock().get(peer).map(|peer| peer.addresses().clone()).unwrap_or_default()
+    }
+
     /// All connections.
     pub(crate) fn all(&self) -> Vec<(PeerKey, Connection)> {
         let map = self.lock();
@@ -281,10 +298,11 @@ pub(crate) async fn connect(
     source: &Source,
     adopt: impl FnOnce(Connection),
 ) -> Result<Connection, SourceError> {
-    if let Some(connection) = peers.live(&source.peer) {
+    let peer = peers.get(&source.peer);
+    peer.addresses().clone_from(&source.addresses);
+    if let Some(connection) = peer.live() {
         return Ok(connection);
     }
-    let peer = peers.get(&source.peer);
     let addresses = dialer.candidates(&source.addresses);
     let mut dialing = peer.begin(&addresses);
     while dialing.1.is_empty() && !addresses.is_empty() {

@@ -17,6 +17,7 @@ use super::claims::Claims;
 use super::dial::Dialer;
 use super::downlink::Downlink;
 use super::peers::{self, Peers, Source, SourceError};
+use super::route::{Route, leave_relay};
 use super::serve;
 use super::socket::{self, Traffic};
 use super::store::BlobStore;
@@ -303,10 +304,16 @@ impl DataPlane {
         self.inner.peers.close_before(peer, at);
     }
 
-    /// Closes all connections in order and waits (at most a second) until the others were notified.
+    /// Closes all connections in order and waits (at most a second) until the others were notified. It then frees the port.
     pub async fn close(&self) {
         self.inner.endpoint.close(VarInt::from_u32(CLOSE_DONE), b"");
         let _ = tokio::time::timeout(Duration::from_secs(1), self.inner.endpoint.wait_idle()).await;
+        // Connections to silent peers drain for much longer. quinn holds its last two sockets, so both are replaced.
+        let Ok(address) = self.inner.endpoint.local_addr() else { return };
+        let nowhere = Arc::new(Paths::new(None, address, self.inner.tunnels.clone(), mpsc::channel(1).1));
+        for _ in 0..2 {
+            let _ = self.inner.endpoint.rebind_abstract(nowhere.clone());
+        }
     }
 }
 
@@ -323,12 +330,15 @@ impl Inner {
         if source.peer == self.key {
             return Err(SourceError::Unreachable("the target is this peer itself".to_owned()));
         }
-        let (endpoint, pair, tunnels) = (&self.endpoint, &self.pair, &self.tunnels);
-        let dialer = Dialer { endpoint, pair, caps: self.caps, tunnels, has_udp: self.has_udp };
-        peers::connect(&self.peers, &dialer, source, |connection| {
+        peers::connect(&self.peers, &self.dialer(), source, |connection| {
             self.adopt(source.peer, connection);
         })
         .await
+    }
+
+    pub(super) fn dialer(&self) -> Dialer<'_> {
+        let (endpoint, pair, tunnels) = (&self.endpoint, &self.pair, &self.tunnels);
+        Dialer { endpoint, pair, caps: self.caps, tunnels, has_udp: self.has_udp }
     }
 
     pub(super) fn has_room_for(&self, peer: PeerKey, connection: &Connection) -> bool {
@@ -355,6 +365,9 @@ impl Inner {
             connection.set_receive_window(transport::receive_window(self.caps, connection.rtt()));
             if is_tunnel(connection.remote_address()) {
                 tokio::spawn(end_with_tunnel(self.tunnels.clone(), connection.clone()));
+            }
+            if Route::of(&connection) == Route::Relayed {
+                tokio::spawn(leave_relay(self.clone(), peer, connection.clone()));
             }
             tokio::spawn(serve::connection(self.clone(), peer, connection));
         } else {

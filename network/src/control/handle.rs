@@ -81,6 +81,14 @@ impl Control {
         config: ControlConfig,
         proxy: Option<Proxy>,
     ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
+        Control::start_with(config, proxy, Switchboard::default()).await
+    }
+
+    pub(crate) async fn start_with(
+        config: ControlConfig,
+        proxy: Option<Proxy>,
+        switchboard: Switchboard,
+    ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
         let keypair = keypair_of(config.seed);
         let (commands, command_receiver) = mpsc::channel(config.limits.commands);
         let (event_sender, events) = mpsc::channel(config.limits.events);
@@ -88,7 +96,7 @@ impl Control {
             links: Arc::default(),
             meter: Arc::default(),
             members: Arc::default(),
-            switchboard: Arc::default(),
+            switchboard: Arc::new(switchboard),
             listening: RwLock::default(),
             keep_requests: Mutex::default(),
             keep_requested: Notify::new(),
@@ -234,6 +242,11 @@ impl Control {
     /// are free when it returns.
     pub async fn shutdown(self) {
         self.ask(|done| Command::Shutdown { done }).await;
+    }
+
+    /// Waits until the plane has stopped.
+    pub(crate) async fn stopped(&self) {
+        self.commands.closed().await;
     }
 
     pub(crate) fn switchboard(&self) -> Arc<Switchboard> {

@@ -55,4 +55,5 @@ pub use proxy::{InvalidProxy, Proxy};
 pub use rate::{PeerRates, Rate};
 pub use reach::{Reach, both, heard, ip_of, is_relayed, relay_of, to_relay};
 pub use relays::RELAYS;
+pub(crate) use traffic::QUIC_PAYLOAD;
 pub use traffic::Traffic;

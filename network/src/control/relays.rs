@@ -1,5 +1,5 @@
 //! Circuit relays: a peer behind a NAT is reached through a dialable peer until hole punching gives a
-//! direct connection. Only control messages are relayed, never blobs.
+//! direct connection. Circuits carry only control messages; blobs need a [data relay](crate::relay).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::num::NonZeroU32;
@@ -32,8 +32,9 @@ pub(crate) struct Server(relay::Behaviour);
 
 impl Server {
     /// `reached` is how many others can be reached through it at a time.
-    pub(crate) fn new(own: PeerId, reached: usize) -> Server {
-        let mut relay = relay::Behaviour::new(own, config(reached));
+    pub(crate) fn new(own: PeerId, reached: usize, is_data_relay: bool) -> Server {
+        let config = if is_data_relay { lasting(config(reached)) } else { config(reached) };
+        let mut relay = relay::Behaviour::new(own, config);
         // It would begin as soon as a relay lends this peer an address.
         relay.set_status(Some(relay::Status::Disable));
         Server(relay)
@@ -74,6 +75,17 @@ fn config(reached: usize) -> relay::Config {
         .circuit_src_per_ip(burst(1024), Duration::from_millis(5))
         .reservation_rate_per_peer(burst(30), Duration::from_secs(10))
         .reservation_rate_per_ip(burst(1024), Duration::from_secs(1))
+}
+
+/// The limits of a data relay. Its circuits serve whole sessions, and the end of one would interrupt the pair's transfers.
+fn lasting(config: relay::Config) -> relay::Config {
+    relay::Config {
+        max_circuits_per_peer: 16,
+        // These are the longest duration that the protocol can express, and libp2p's value for no limit.
+        max_circuit_duration: Duration::from_secs(u32::MAX.into()),
+        max_circuit_bytes: 0,
+        ..config
+    }
 }
 
 impl NetworkBehaviour for Server {

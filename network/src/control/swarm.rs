@@ -210,7 +210,11 @@ fn behaviour(
         blocked: allow_block_list::Behaviour::default(),
         identify: identify::Behaviour::new(identify),
         alive: alive::Behaviour::new(limits.ping),
-        relay: relays::Server::new(keypair.public().to_peer_id(), limits.reached),
+        relay: relays::Server::new(
+            keypair.public().to_peer_id(),
+            limits.reached,
+            shared.switchboard.is_relay(),
+        ),
         relay_client,
         punch: dcutr::Behaviour::new(keypair.public().to_peer_id()),
         check: autonat::v2::client::Behaviour::default(),

@@ -16,7 +16,7 @@ use futures::{AsyncRead, AsyncWrite};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 
 /// Payload that a QUIC packet carries (path MTU discovery is off).
-const QUIC_PAYLOAD: u64 = 1160;
+pub(crate) const QUIC_PAYLOAD: u64 = 1160;
 /// Header, connection id, packet number, authentication tag and stream frame header.
 const QUIC_FRAMING: u64 = 34;
 /// An acknowledgement of two packets has 33 bytes.

@@ -5,6 +5,7 @@ mod fetch;
 mod hostile;
 mod liar;
 mod push;
+mod relay;
 mod traffic;
 mod tree;
 mod tunnel;

@@ -80,3 +80,17 @@ async fn a_slot_among_four_peers_costs_little() {
         before = now;
     }
 }
+
+/// A restarted session found its port taken by the connections and tasks of the one before.
+#[tokio::test]
+async fn closing_frees_the_port_although_the_plane_is_still_held() {
+    let (client, server) = (Peer::new(1), Peer::new(2));
+    client.plane.connect(&server.source()).await.unwrap();
+    client.plane.close().await;
+    let freed = async {
+        while std::net::UdpSocket::bind(client.plane.local_addr().unwrap()).is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), freed).await.unwrap();
+}

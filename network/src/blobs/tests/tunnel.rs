@@ -13,33 +13,56 @@ use crate::blobs::{
 };
 use crate::control::{Control, ControlConfig, ControlEvent};
 
-const SESSION: Hash = Hash([7; 32]);
+pub(super) const SESSION: Hash = Hash([7; 32]);
 
 /// Both planes of a peer.
-struct Site {
-    control: Control,
-    events: mpsc::Receiver<ControlEvent>,
-    plane: DataPlane,
+pub(super) struct Site {
+    pub(super) control: Control,
+    pub(super) events: mpsc::Receiver<ControlEvent>,
+    pub(super) plane: DataPlane,
     _folder: tempfile::TempDir,
 }
 
 impl Site {
-    async fn new(seed: u8, socket: DataSocket, session: Option<Hash>, hooks: Hooks, caps: Caps) -> Site {
+    pub(super) async fn new(
+        seed: u8,
+        socket: DataSocket,
+        session: Option<Hash>,
+        hooks: Hooks,
+        caps: Caps,
+    ) -> Site {
         let listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
         let config = ControlConfig { listen, ..ControlConfig::loopback([seed; 32]) };
+        Site::start(config, socket, session, hooks, caps).await
+    }
+
+    /// A site that listens nowhere, so that hole punching fails.
+    pub(super) async fn unreachable(seed: u8) -> Site {
+        let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback([seed; 32]) };
+        Site::start(config, DataSocket::none(), Some(SESSION), open_hooks(), Caps::default()).await
+    }
+
+    async fn start(
+        config: ControlConfig,
+        socket: DataSocket,
+        session: Option<Hash>,
+        hooks: Hooks,
+        caps: Caps,
+    ) -> Site {
+        let seed = config.seed;
         let (control, events) = Control::start(config).await.unwrap();
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(BlobStore::open(folder.path()).unwrap());
-        let (plane, _) = DataPlane::start(socket, [seed; 32], store, caps, hooks).unwrap();
+        let (plane, _) = DataPlane::start(socket, seed, store, caps, hooks).unwrap();
         plane.tunnel_through(&control, session);
         Site { control, events, plane, _folder: folder }
     }
 
-    async fn without_udp(seed: u8, hooks: Hooks, caps: Caps) -> Site {
+    pub(super) async fn without_udp(seed: u8, hooks: Hooks, caps: Caps) -> Site {
         Site::new(seed, DataSocket::none(), Some(SESSION), hooks, caps).await
     }
 
-    async fn plain(seed: u8) -> Site {
+    pub(super) async fn plain(seed: u8) -> Site {
         Site::without_udp(seed, open_hooks(), Caps::default()).await
     }
 
@@ -51,13 +74,13 @@ impl Site {
     }
 
     /// Stores a new blob and returns its root.
-    fn holds(&self, length: usize, seed: u8) -> Hash {
+    pub(super) fn holds(&self, length: usize, seed: u8) -> Hash {
         let bytes = noise(length, seed);
         self.plane.store().insert(&bytes).unwrap();
         Hash::of(&bytes)
     }
 
-    fn source(&self) -> Source {
+    pub(super) fn source(&self) -> Source {
         Source { peer: self.plane.key(), addresses: Vec::new() }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A tunnel is one more path for the same QUIC endpoint, so authentication, access rules, priorities and bandwidth caps are
 //! the same as over UDP. On the stream, each packet is preceded by its length (u16, little-endian). To QUIC, a tunnel has
-//! the IPv4 dummy address of RFC 7600, with the tunnel's number as the port.
+//! the IPv4 dummy address of RFC 7600, with the tunnel's number as the port. Tunnels through a data relay have the odd numbers.
 
 mod socket;
 
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::socket::Paths;
-use crate::control::tunnel::{Switchboard, Tunnel};
+use crate::control::tunnel::{MAX_RELAYED_PER_PEER, Switchboard, Tunnel};
 
 const DUMMY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 /// Stands for "through a new tunnel" in a list of addresses to dial.
@@ -35,9 +35,9 @@ const OFFERED: usize = 64;
 /// Tunnels with one peer beyond which it may not open another.
 const PER_PEER: usize = 4;
 /// Bytes that are read or written at once.
-const BUFFER: usize = 32 << 10;
+pub(crate) const BUFFER: usize = 32 << 10;
 /// A tunnel on which nothing arrives for this long is closed. Its QUIC connection has timed out by then.
-const IDLE: Duration = Duration::from_secs(20);
+pub(crate) const IDLE: Duration = Duration::from_secs(20);
 /// How long UDP is tried alone if the control connection uses TCP, which suggests that UDP is blocked, ...
 const HEAD_START: Duration = Duration::from_secs(1);
 /// ... and if it uses QUIC: long enough for hole punching, which may need the third packet.
@@ -48,6 +48,11 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Whether QUIC knows a tunnel by this address.
 pub(crate) fn is_tunnel(address: SocketAddr) -> bool {
     address.ip().to_canonical() == DUMMY
+}
+
+/// Whether QUIC knows a tunnel through a data relay by this address.
+pub(crate) fn is_relayed(address: SocketAddr) -> bool {
+    is_tunnel(address) && address.port() % 2 == 1
 }
 
 /// A packet, and the number of the tunnel that it came through.
@@ -124,20 +129,38 @@ impl Tunnels {
         Some(Opened { number: self.add(tunnel)?, tunnels: self.clone() })
     }
 
+    /// The data relays to try for `peer`: none if a direct control connection can carry the tunnel.
+    pub(crate) fn relays_to(&self, peer: &PeerKey) -> Vec<PeerKey> {
+        match self.control.get() {
+            Some((switchboard, _)) if switchboard.carrier(peer).is_none() => switchboard.relays(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Opens a tunnel to `peer` through a data relay. None if the relay is gone.
+    pub(crate) async fn open_relayed(self: &Arc<Self>, relay: &PeerKey, peer: PeerKey) -> Option<Opened> {
+        let (switchboard, session) = self.control.get()?;
+        let tunnel = switchboard.carrier(relay)?.open_relayed(*session, peer).await?;
+        Some(Opened { number: self.add(tunnel)?, tunnels: self.clone() })
+    }
+
     /// Takes a tunnel that a peer opened. The QUIC handshake decides whether the peer is admitted.
     pub(crate) fn accept(self: &Arc<Self>, tunnel: Tunnel) {
         let others = self.lock().open.values().filter(|open| open.peer == tunnel.peer).count();
-        if others < PER_PEER {
+        let most = if tunnel.is_relayed { MAX_RELAYED_PER_PEER } else { PER_PEER };
+        if others < most {
             self.add(tunnel);
         }
     }
 
     /// Gives a tunnel a number and moves its packets until it ends.
     fn add(self: &Arc<Self>, tunnel: Tunnel) -> Option<u16> {
-        let Tunnel { stream, peer, remote } = tunnel;
+        let Tunnel { stream, peer, remote, is_relayed } = tunnel;
         let (outgoing, queue) = mpsc::channel(OUTGOING);
         let mut table = self.lock();
-        let mut numbers = (1..=u16::MAX).map(|step| table.last.wrapping_add(step));
+        let mut numbers = (1..=u16::MAX)
+            .map(|step| table.last.wrapping_add(step))
+            .filter(|number| number % 2 == u16::from(is_relayed));
         let number = numbers.find(|number| *number != 0 && !table.open.contains_key(number))?;
         table.last = number;
         table.open.insert(number, Open { peer, remote, outgoing });
@@ -204,7 +227,8 @@ async fn read_packets(
     }
 }
 
-async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+/// Reads one packet of a tunnel. An impossible length is an error.
+pub(crate) async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut length = [0; 2];
     from.read_exact(&mut length).await?;
     let length = u16::from_le_bytes(length);
@@ -216,11 +240,16 @@ async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>>
     Ok(packet)
 }
 
+/// Writes one packet of a tunnel, without flushing.
+pub(crate) async fn write_packet(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
+    to.write_all(&(packet.len() as u16).to_le_bytes()).await?;
+    to.write_all(packet).await
+}
+
 async fn write_packets(to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
     let mut to = BufWriter::with_capacity(BUFFER, to);
     while let Some(packet) = queue.recv().await {
-        to.write_all(&(packet.len() as u16).to_le_bytes()).await?;
-        to.write_all(&packet).await?;
+        write_packet(&mut to, &packet).await?;
         if queue.is_empty() {
             to.flush().await?;
         }

@@ -14,7 +14,7 @@ use libp2p::swarm::ConnectionId;
 
 use super::key::key_of;
 use super::link::{Link, best};
-use super::reach::relay_of;
+use super::reach::{is_relayed, relay_of};
 
 /// Wait before the first redial; doubles with each failure.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
@@ -200,6 +200,14 @@ impl Book {
     /// Whether there are connections with a peer, all of them through relays.
     pub(crate) fn is_relayed(&self, peer: &PeerKey) -> bool {
         self.links.get(peer).is_some_and(|links| links.iter().all(|link| link.relayed))
+    }
+
+    /// The kept peers that are connected only through relays, with their direct addresses.
+    pub(crate) fn relayed(&self) -> Vec<(PeerKey, Vec<Multiaddr>)> {
+        let direct =
+            |kept: &Kept| kept.addresses.iter().filter(|address| !is_relayed(address)).cloned().collect();
+        let relayed = self.kept.iter().filter(|(peer, _)| self.is_relayed(peer));
+        relayed.map(|(peer, kept)| (*peer, direct(kept))).collect()
     }
 
     /// Which of a peer's connections to keep. Only the side that dialled a connection closes it, so a

@@ -48,6 +48,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Then connections have this long to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The interval at which peers behind a relay are dialled directly. DCUtR tries only when a circuit is new.
+const RETRY_DIRECT: Duration = Duration::from_secs(20);
+
 /// The state of the task.
 struct Task {
     swarm: Swarm<Behaviour>,
@@ -68,6 +71,8 @@ struct Task {
     external: Vec<Multiaddr>,
     /// Banned peers, and until when.
     banned: BTreeMap<PeerId, Duration>,
+    /// When peers behind a relay are next dialled directly.
+    retry_direct: Duration,
     started: Instant,
 }
 
@@ -105,6 +110,7 @@ pub(crate) async fn spawn(
         relays,
         external: config.external.clone(),
         banned: BTreeMap::new(),
+        retry_direct: RETRY_DIRECT,
         started: Instant::now(),
         shared,
     };
@@ -166,7 +172,7 @@ impl Task {
                 Wake::Notified
             }
             Some(answer) = self.requests.answers.next() => Wake::Answer(answer),
-            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => Wake::Due,
+            () = sleep_until(due) => Wake::Due,
         }
     }
 
@@ -175,9 +181,9 @@ impl Task {
         self.started.elapsed()
     }
 
-    fn next_due(&self) -> Option<Instant> {
+    fn next_due(&self) -> Instant {
         let unban = self.banned.values().min().copied();
-        self.book.next_due().into_iter().chain(unban).min().map(|due| self.started + due)
+        self.started + self.book.next_due().into_iter().chain(unban).fold(self.retry_direct, Duration::min)
     }
 
     /// Reports what must not be lost.

@@ -9,7 +9,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId, identify, relay};
 
-use super::Task;
+use super::{RETRY_DIRECT, Task};
 use crate::control::checks;
 use crate::control::error::DialFailure;
 use crate::control::event::ControlEvent;
@@ -18,6 +18,7 @@ use crate::control::key::{key_of, peer_of};
 use crate::control::link::Link;
 use crate::control::reach::{Reach, is_relayed, with_ip_of};
 use crate::control::swarm::PROTOCOL_VERSION;
+use crate::control::tunnel::RELAY_PROTOCOL;
 
 /// Addresses of another peer that are believed and passed up.
 const LISTEN_ADDRESSES: usize = 16;
@@ -75,6 +76,15 @@ impl Task {
             return self.book.dial_failed(&key, now);
         }
         self.start_dial(options, Dial { peer: Some(key), addresses, kept: true });
+    }
+
+    /// Looks for a direct path to the peers behind relays. Failures are expected, and are not reported.
+    fn dial_relayed_directly(&mut self) {
+        for (key, addresses) in self.book.relayed() {
+            let Some(peer) = peer_of(&key) else { continue };
+            let options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing).addresses(addresses);
+            let _ = self.swarm.dial(options.build());
+        }
     }
 
     fn start_dial(&mut self, options: DialOpts, dial: Dial) {
@@ -162,6 +172,10 @@ impl Task {
         let now = self.now();
         for (peer, addresses) in self.book.take_due(now) {
             self.dial_kept(peer, addresses);
+        }
+        if self.retry_direct <= now {
+            self.retry_direct = now + RETRY_DIRECT;
+            self.dial_relayed_directly();
         }
         for connection in self.book.take_closing(now) {
             self.swarm.close_connection(connection);
@@ -284,6 +298,9 @@ impl Task {
             }
         }
         self.offer_relay(connection_id, &info.observed_addr);
+        if info.protocols.contains(&RELAY_PROTOCOL) {
+            self.shared.switchboard.note_relay(connection_id);
+        }
         if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
             self.use_relay(peer_id, connection_id);
         }

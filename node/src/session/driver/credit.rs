@@ -1,5 +1,6 @@
 //! Stores the members' totals and names, and exchanges them with the voters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use driftless_protocol::session::message::Message;
 use tokio::sync::mpsc;
 
 use super::Driver;
+use crate::blobs::Route;
 use crate::store;
 
 /// The interval between requests doubles from the first of these to the second.
@@ -26,6 +28,8 @@ pub(crate) struct Roster {
     pub members: Vec<PeerKey>,
     /// The peers of this session that this one is connected to.
     pub connected: Vec<PeerKey>,
+    /// How blobs travel to each peer that has a data connection.
+    pub paths: BTreeMap<PeerKey, Route>,
     /// The charter and the head's control page, once the driver runs.
     pub head: Option<(Arc<Charter>, Control)>,
     /// This peer's changes that wait for a block.
@@ -162,6 +166,7 @@ impl Driver {
             credit: self.session.credit().clone(),
             members,
             connected,
+            paths: self.parts.plane.routes(),
             head,
             pending: self.changes.commands.concat(),
         });
