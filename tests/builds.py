@@ -19,6 +19,8 @@ RELEASE_BUILD = ["cargo", "build", "--locked", "--release", "--workspace"]
 def use_programs(*folders: Path) -> None:
     """Lets this process's children find the programs there, and keeps them from building their own."""
     os.environ.update(PATH=os.pathsep.join([*map(str, folders), os.environ["PATH"]]), DRIFTLESS_IS_BUILT="1")
+    # No check may open a port on this machine's real router.
+    os.environ["DRIFTLESS_NO_UPNP"] = "1"
 
 
 def cargo(verb: str, *words: str) -> list[str]:

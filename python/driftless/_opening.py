@@ -17,7 +17,7 @@ from driftless._program import flags
 
 # The options of `driftless run`. Only these can change after a session was created.
 _NODE_OPTIONS = {
-    *("listen", "advertise", "bootstrap", "no_upnp", "proxy", "up", "down"),
+    *("listen", "advertise", "bootstrap", "no_upnp", "upnp", "stun", "proxy", "up", "down"),
     *("keep_history", "candidate", "writes_per_day", "folder_moved", "verbose", "tensorboard"),
 }
 _PREFIX = "driftless1-"

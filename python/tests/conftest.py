@@ -10,6 +10,7 @@ import torch
 
 torch.set_num_threads(1)
 os.environ["OMP_NUM_THREADS"] = "1"
+os.environ["DRIFTLESS_NO_UPNP"] = "1"
 
 
 @pytest.fixture(autouse=True)

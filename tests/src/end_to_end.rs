@@ -28,6 +28,7 @@
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
 //! | `private_data` | two silos train on texts that stay where they are |
+//! | `reach` | an open port publishes no session unasked, and the commands agree on who can reach a node |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `same_settings` | `plan`, `new` and the simulator describe one session, whose default length fits its data |
@@ -72,7 +73,9 @@ mod outputs;
 mod plan;
 mod privacy;
 mod private_data;
+mod reach;
 mod real_and_simulated;
+mod relayed;
 #[rustfmt::skip]
 #[path = "released/14da2612.rs"]
 mod released_14da2612;

@@ -23,25 +23,33 @@ use crate::engine::thread::slow_down;
 use crate::error::{CommandError, no_privacy};
 use crate::privacy::stated::Stated;
 use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
+use crate::session::node::StunServer;
 use crate::store::{Folder, SessionFolder};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NodeFlags {
     /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
     /// the next UDP port, and further sessions use the ports after that [default: any port, on all
-    /// interfaces].
+    /// interfaces]. It is remembered until you give `auto`.
     #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     pub listen: Vec<String>,
-    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress.
+    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress. It is remembered until you give `none`.
     #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     pub advertise: Vec<String>,
     /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
-    /// bootstrap node.
+    /// bootstrap node. It is remembered until you give `none`.
     #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     pub bootstrap: Vec<String>,
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(help_heading = "Network", long)]
     pub no_upnp: bool,
+    /// Undo --no-upnp, which is remembered.
+    #[arg(help_heading = "Network", long, conflicts_with = "no_upnp")]
+    pub upnp: bool,
+    /// Ask this STUN server for this machine's public address, which invitations and replies then contain. It is remembered
+    /// until you give `none` [default: no server is asked].
+    #[arg(help_heading = "Network", long, value_name = "HOST[:PORT]", value_parser = stun_server, overrides_with = "stun")]
+    pub stun: Option<String>,
     /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
     /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
     /// `env` takes the URL from DRIFTLESS_PROXY, so that other users cannot see its password.
@@ -109,7 +117,7 @@ impl NodeFlags {
             listen: self.listen.clone(),
             advertise: self.advertise.clone(),
             bootstrap: self.bootstrap.clone(),
-            upnp: self.no_upnp.then_some(false),
+            upnp: (self.upnp || self.no_upnp).then_some(self.upnp),
             up: self.up,
             down: self.down,
             device: self.device.clone(),
@@ -121,7 +129,7 @@ impl NodeFlags {
             contribute: None,
             stand: self.stand.then_some(true),
         };
-        SettingsWithProxy { settings, proxy: self.proxy.clone() }
+        SettingsWithProxy { settings, proxy: self.proxy.clone(), stun: self.stun.clone() }
     }
 
     /// Stores `--tensorboard` with a session.
@@ -133,6 +141,11 @@ impl NodeFlags {
     pub(super) fn slow_down(&self) {
         slow_down(Duration::from_micros(self.least_step));
     }
+}
+
+/// Checks `--stun`.
+pub(super) fn stun_server(text: &str) -> Result<String, String> {
+    text.parse::<StunServer>().map(|_| text.to_owned())
 }
 
 /// Parses `--proxy`, whose value may contain a password. clap's own parsers repeat an invalid value in their error.

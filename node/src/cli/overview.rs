@@ -52,6 +52,7 @@ const TASKS: &[(&str, &[(&str, &str)])] = &[
         "Manage members",
         &[
             ("invite", "Print an invitation"),
+            ("accept", "Connect to a joiner that has sent a reply"),
             ("invitations", "List the invitations that can still be used"),
             ("revoke", "Remove a member or revoke an invitation"),
             ("members", "List the members and what they contributed"),

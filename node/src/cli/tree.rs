@@ -22,9 +22,9 @@ use super::commands::sessions::{EndArguments, ResetArguments, ResumeArguments, S
 use super::commands::set::SetArguments;
 use super::commands::verify::VerifyArguments;
 use super::commands::{
-    audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity, import,
-    invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run, sample,
-    service, sessions, set, stop, summarize, verify,
+    accept, audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity,
+    import, invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run,
+    sample, service, sessions, set, status, stop, summarize, verify,
 };
 use super::{demo, overview};
 use crate::daemon::local_socket::Verb;
@@ -87,11 +87,14 @@ pub(super) enum Command {
     /// Print the address of the running node's dashboard, which only this machine can open.
     ///
     /// The address contains a secret token, and stays the same after a restart. The node also serves Prometheus metrics there.
+    /// If no node is running, the page is a file with the stored summaries.
     #[command(after_help = "Example: driftless dashboard")]
     Dashboard,
     Service(ServiceArguments),
     Doctor(DoctorArguments),
     /// Show the status of the running sessions.
+    ///
+    /// If no node is running, the stored summaries go to standard error, and the exit code is 1.
     #[command(after_help = "Example: driftless status --json")]
     Status(SessionArgument),
     /// Pause training. The peer keeps following the session and voting, and frees its engine's memory after five minutes.
@@ -111,6 +114,7 @@ pub(super) enum Command {
     Members(members::Options),
     Audit(AuditArguments),
     Invite(guests::InviteOptions),
+    Accept(accept::Options),
     Revoke(RevokeArguments),
     /// List the invitations of this peer that can still be used. `driftless revoke ID` revokes one.
     #[command(after_help = "Example: driftless invitations ward")]
@@ -157,7 +161,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Service(options) => service::run(options, &dir()?, output).await,
         Command::Doctor(options) => doctor::run(options, &dir()?, output).await,
         Command::List => list::run(&dir()?, output),
-        Command::Status(which) => sessions::status(&dir()?, which, output).await,
+        Command::Status(which) => status::run(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
         Command::Change(options) => change::run(options, &dir()?, output).await,
         Command::Pause(sessions::PauseOptions { which, offline }) => {
@@ -170,6 +174,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Finish(end) => sessions::end(&dir()?, Verb::Finish, end, output).await,
         Command::Leave(end) => sessions::leave(&dir()?, end, output).await,
         Command::Invite(options) => guests::invite(&dir()?, options, output).await,
+        Command::Accept(options) => accept::run(options, &dir()?, output).await,
         Command::Revoke(options) => guests::revoke(&dir()?, options, output).await,
         Command::Invitations(which) => invitations::run(which, &dir()?, output),
         Command::Verify(options) => verify::run(options, &dir()?, output),
@@ -186,7 +191,10 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Summarize(options) => summarize::summarize(options, &dir()?, output),
         Command::Schema(options) => summarize::merge_summaries(options, dir().ok(), output),
         Command::Plan(options) => match &options.invitation {
-            Some(invitation) => join::preview(invitation, dir()?, output).await,
+            Some(argument) => match plan::created::find(&dir()?, argument) {
+                Some(session) => plan::created::run(&session, output),
+                None => join::preview(argument, dir()?, output).await,
+            },
             None => plan::run(options, &hub(), output).await,
         },
         Command::Bench(options) => bench::run(options, &hub(), output).await,

@@ -20,10 +20,12 @@ pub(crate) mod host;
 pub(crate) mod limits;
 #[doc(hidden)]
 pub mod local_socket;
+pub(crate) mod reach;
 pub(crate) mod resume;
 pub(crate) mod saved;
 pub(crate) mod settings;
 pub(crate) mod standing;
+pub(crate) mod summary;
 
 pub use resume::{Options, run};
 pub use settings::Settings;

@@ -8,7 +8,7 @@ use crate::control::{ControlError, Proxy};
 use crate::daemon::foreground::Foreground;
 use crate::daemon::host::OtherNode;
 use crate::daemon::saved;
-use crate::daemon::settings::{Config, ProxySetting, Settings, SettingsWithProxy};
+use crate::daemon::settings::{Config, ConfigError, ProxySetting, Settings, SettingsWithProxy};
 use crate::engine::table::TableReader;
 use crate::error::CommandError;
 use crate::offline;
@@ -26,7 +26,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Settings that override those stored in the data folder.
+    /// Settings that override those stored in the data folder. The network settings among them are stored.
     pub settings: Settings,
     /// The name or ID prefix of the only session to run. If a node is running in the folder already, it takes that over.
     pub session: Option<String>,
@@ -37,6 +37,7 @@ pub struct Options {
     /// Whether to print JSON events instead of text.
     pub json: bool,
     pub(crate) proxy: Option<ProxySetting>,
+    pub(crate) stun: Option<String>,
     pub(crate) folder_moved: bool,
 }
 
@@ -44,8 +45,10 @@ pub struct Options {
 ///
 /// Call it once per process: it handles signals and prints to standard output, and stopping cancels all training.
 pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
-    let (output, typed) =
-        (Output::new(options.json), SettingsWithProxy { settings: options.settings, proxy: options.proxy });
+    let (output, mut typed) = (
+        Output::new(options.json),
+        SettingsWithProxy { settings: options.settings, proxy: options.proxy, stun: options.stun },
+    );
     let folder = if options.wait { Folder::create(dir)? } else { Folder::open(dir)? };
     let mut sessions = match &options.session {
         Some(name) => vec![offline::pick(&folder, Some(name))?],
@@ -59,18 +62,32 @@ pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>)
             folder.path().display()
         )));
     }
-    let proxy = if typed.proxy.is_some() { None } else { saved_proxy(&sessions)? };
-    let addresses = typed.clone().or(SettingsWithProxy { settings: saved_addresses(&sessions), proxy });
-    let (config, proxy) = addresses.resolve(folder.path().to_owned())?;
+    if let [session] = sessions.as_slice() {
+        // Under an earlier release, the folder's other sessions may have stored other proxies.
+        typed.proxy =
+            typed.proxy.or_else(|| SettingsWithProxy::of_session(folder.path(), session).ok()?.proxy);
+    }
+    let (config, proxy) = typed.resolve(folder.path().to_owned()).map_err(|error| match &error {
+        // The sessions contradict each other, which a flag resolves.
+        ConfigError::File { path, .. } if path == folder.path() => CommandError::Usage(error.to_string()),
+        _ => error.into(),
+    })?;
     if let ([session], Some(_), false) =
         (sessions.as_slice(), &options.session, options.keep_serving || options.folder_moved)
         && let Some(node) = OtherNode::find(folder.path()).await.filter(|node| !node.has(session))
     {
         node.check(&typed.settings, proxy.is_some(), output)?;
+        typed.remember_network(&folder)?;
         return node.open(session, &typed.settings, false, output).await;
     }
+    typed.prepare_start(folder.path(), output)?;
     let mut foreground = start(&config, proxy, output).await?;
+    // A node must be able to start on a full disk.
+    if let Err(error) = typed.remember_network(&folder) {
+        output.note(&format!("warning: the network settings apply to this run only: {error}"));
+    }
     foreground.waits = options.wait;
+    foreground.reaching.is_due = true;
     foreground.say_started();
     if options.keep_serving {
         foreground.node().keep_serving();
@@ -146,74 +163,4 @@ async fn open(
 ) -> Result<(), CommandError> {
     let id = foreground.add(session, typed.clone(), false)?;
     foreground.resume(id).await
-}
-
-/// The proxy that any of the sessions stores. It applies to all, since they share the node's connections.
-pub(crate) fn saved_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
-    let mut proxies: Vec<_> =
-        sessions.iter().filter_map(|session| saved::settings(session).ok()?.proxy).collect();
-    proxies.dedup();
-    if proxies.len() > 1 {
-        let text = "the sessions of this folder store different proxies; choose one for all with --proxy";
-        return Err(CommandError::Usage(text.into()));
-    }
-    Ok(proxies.pop())
-}
-
-/// Merges the sessions' stored addresses, since one node listens for all of them.
-pub(crate) fn saved_addresses(sessions: &[SessionFolder]) -> Settings {
-    let mut all = Settings::default();
-    // Damaged settings are reported when the session is opened.
-    for stored in sessions.iter().filter_map(|session| Some(saved::settings(session).ok()?.settings)) {
-        // If one session disables UPnP, it is disabled for all.
-        all.upnp = all.upnp.filter(|asks| !asks).or(stored.upnp).or(all.upnp);
-        let lists = [
-            (&mut all.listen, stored.listen),
-            (&mut all.advertise, stored.advertise),
-            (&mut all.bootstrap, stored.bootstrap),
-        ];
-        for (list, more) in lists {
-            more.into_iter().for_each(|text| {
-                if !list.contains(&text) {
-                    list.push(text);
-                }
-            });
-        }
-    }
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_proxy_applies_to_all_sessions_and_two_are_refused() {
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
-        let store = |session: &SessionFolder, url: &str| {
-            let proxy = Some(ProxySetting::try_from(url.to_owned()).unwrap());
-            saved::keep(
-                session,
-                &SettingsWithProxy { settings: Settings::default(), proxy: proxy.clone() },
-                None,
-            )
-            .unwrap();
-            proxy
-        };
-        let stored = store(&sessions[1], "http://first:3128");
-        assert_eq!(saved_proxy(&sessions).unwrap(), stored);
-        store(&sessions[0], "http://second:3128");
-        assert!(saved_proxy(&sessions).unwrap_err().to_string().contains("--proxy"));
-    }
-
-    #[test]
-    fn the_router_is_left_alone_after_a_restart_too() {
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
-        assert_eq!(saved_addresses(&sessions).upnp, None);
-        let settings = Settings { upnp: Some(false), ..Settings::default() };
-        saved::keep(&sessions[0], &SettingsWithProxy { settings, proxy: None }, None).unwrap();
-        assert_eq!(saved_addresses(&sessions).upnp, Some(false));
-    }
 }

@@ -14,12 +14,18 @@ impl Process {
         stdout: impl FnOnce(Lines) + Send + 'static,
         stderr: impl FnOnce(Lines) + Send + 'static,
     ) -> io::Result<Process> {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut child = without_router(command).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let (output, errors) = (lines(child.stdout.take()), lines(child.stderr.take()));
         std::thread::spawn(move || stdout(output));
         std::thread::spawn(move || stderr(errors));
         Ok(Process(child))
     }
+}
+
+/// Keeps a node from asking this machine's real router. A test host has removed the variable, which is respected.
+pub(crate) fn without_router(command: &mut Command) -> &mut Command {
+    const NAME: &str = "DRIFTLESS_NO_UPNP";
+    if command.get_envs().any(|(name, _)| name == NAME) { command } else { command.env(NAME, "1") }
 }
 
 impl Drop for Process {

@@ -72,7 +72,8 @@ impl Outcome {
                 Ok(())
             })
         };
-        let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output().unwrap();
+        let Output { status, stdout, stderr } =
+            super::process::without_router(command).stdin(Stdio::null()).output().unwrap();
         let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         let outcome = Outcome { code: status.code(), stdout, stderr };
         assert!(

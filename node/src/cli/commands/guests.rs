@@ -14,12 +14,15 @@ use serde_json::{Map, Value};
 use super::identity::key;
 use super::join::read_invitation;
 use super::sessions::{SessionArgument, about, ask_running, show_warning};
+use crate::cli::flags::stun_server;
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Verb, ask};
+use crate::daemon::reach::{self, Changes};
 use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::session::admissions::InvitationBook;
-use crate::session::node::{InvitationOptions, private_addresses_note};
+use crate::session::node::InvitationOptions;
+use crate::session::readers::is_follower_ticket;
 use crate::store::Folder;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
@@ -54,6 +57,15 @@ pub(crate) struct InviteOptions {
     /// sessions that were created from Python.
     #[arg(long, value_name = "RANKS", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub group_size: Option<u16>,
+    /// Make the running node ask this STUN server for its public address, now and in later runs.
+    #[arg(help_heading = "Network", long, value_name = "HOST[:PORT]", value_parser = stun_server)]
+    pub stun: Option<String>,
+    /// Make the running node use this bootstrap node, now and in later runs.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
+    pub bootstrap: Vec<String>,
+    /// Let the router open a port although this data folder has sessions that anyone can read.
+    #[arg(help_heading = "Network", long)]
+    pub publish: bool,
 }
 
 /// What an invited peer may do.
@@ -106,7 +118,7 @@ pub(in crate::cli) fn when(text: &str) -> Result<SystemTime, String> {
 
 /// Prints an invitation.
 pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) -> Result<(), CommandError> {
-    let InviteOptions { which, key, once, role, until, group_size } = options;
+    let InviteOptions { which, key, once, role, until, group_size, stun, bootstrap, publish } = options;
     let group_size = *group_size;
     let until = until.and_then(|at| Some(at.duration_since(UNIX_EPOCH).ok()?.as_secs()));
     let role = match role {
@@ -119,18 +131,22 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
     let restrictions =
         Some(restrictions).filter(|restrictions| *restrictions != InvitationOptions::default());
     let folder = Folder::open(dir)?;
+    let changes = Changes { stun: stun.clone(), bootstrap: bootstrap.clone(), publish: *publish };
+    let verdict = match reach::ask(&folder, which.session.clone(), changes.clone()).await {
+        // A node of an earlier release gives no verdict.
+        Err(_) if changes == Changes::default() => None,
+        verdict => Some(verdict?),
+    };
     for object in
-        &ask(&folder, about(Verb::Invite, which).letting_in(restrictions).for_group(group_size)).await?
+        &mut ask(&folder, about(Verb::Invite, which).letting_in(restrictions).for_group(group_size)).await?
     {
+        object.extend(verdict.as_ref().map(|verdict| ("reach".into(), verdict.text().into())));
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));
         }
-        let invitation = Invitation::from_text(&text_of(object, "invitation")).ok();
-        if let Some(note) = invitation.as_ref().and_then(private_addresses_note) {
-            output.note(&format!("note: {note}"));
-        }
     }
+    verdict.iter().for_each(|verdict| verdict.say(output));
     Ok(())
 }
 
@@ -149,6 +165,7 @@ pub(crate) async fn revoke(
     } else {
         let Invitation { ticket, session, .. } = Invitation::from_text(&read_invitation(what)?)?;
         let nothing = "there is nothing to revoke: this invitation grants no right to train or to follow a closed session";
+        let ticket = ticket.filter(|ticket| !is_follower_ticket(&folder.session(session), ticket));
         let ticket = ticket.ok_or_else(|| CommandError::Usage(nothing.into()))?;
         let is_own = folder
             .identity()?

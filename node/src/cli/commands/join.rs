@@ -9,13 +9,14 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use driftless_protocol::agreed::manifest::SignedManifest;
 
-use super::open_sessions;
+use super::{open_sessions, replying};
 use crate::cli::costs::{Costs, DatasetCopy};
 use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, TableFileFlags};
 use crate::cli::terms::{self, TermsArguments};
+use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
-use crate::daemon::saved;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
+use crate::daemon::{reach, saved};
 use crate::engine::device::{self, Device};
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
@@ -62,6 +63,10 @@ pub(crate) struct Options {
     /// Network and compute options.
     #[command(flatten)]
     pub network: NodeFlags,
+    /// If the inviting node does not answer and a reply is printed, wait up to a day for it to be accepted [default: an hour on a
+    /// terminal, and otherwise fail after 30 seconds].
+    #[arg(long)]
+    pub wait: bool,
     /// Do not ask before a large commitment. Scripts are never asked.
     #[arg(long)]
     pub yes: bool,
@@ -110,11 +115,15 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         }
         Host::Other(_) => {}
     }
-    let (manifest, costs) = match own.exists() {
+    let (is_known, mut has_replied) = (own.exists(), false);
+    let (manifest, costs) = match is_known {
         true => (own.manifest()?, None),
         false => {
             let copy = DatasetCopy { is_given: !options.data.is_empty(), is_whole: options.keep_dataset };
-            let (manifest, costs) = costs_of(&mut host, &invitation, &config, copy, output).await?;
+            say_contacting(&invitation, output);
+            let inspection;
+            (inspection, has_replied) = replying::inspect(&mut host, &invitation, options, output).await?;
+            let (manifest, costs) = costs_of(&inspection, &invitation, &config, copy)?;
             (manifest, Some(costs))
         }
     };
@@ -170,8 +179,10 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         own.keep_private_data(&[])?;
     }
     host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;
+    // After a restart, the inviter needs the port that the reply has named.
+    has_replied.then(|| reach::publish_if_open(&own, manifest.manifest())).transpose()?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
-    saved::keep(&own, &typed, Some(&invitation.to_text()?))?;
+    saved::keep(&own, &typed.remember_network(host.folder())?, Some(&invitation.to_text()?))?;
     options.network.keep_tensorboard(&own)?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {
@@ -179,24 +190,32 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         Host::Own(mut foreground) => {
             let session = foreground.add(&own, SettingsWithProxy::default(), options.script)?;
             foreground.resume(session).await?;
+            if is_known {
+                tokio::spawn(replying::reply_if_alone(
+                    foreground.node().folder().clone(),
+                    invitation,
+                    output,
+                ));
+            }
             foreground.run(std::future::pending()).await
         }
     }
 }
 
-/// Fetches an invitation's manifest, and estimates what its session would cost.
-async fn costs_of(
-    host: &mut Host,
-    invitation: &Invitation,
-    config: &Config,
-    copy: DatasetCopy,
-    output: Output,
-) -> Result<(SignedManifest, Costs), CommandError> {
+fn say_contacting(invitation: &Invitation, output: Output) {
     output.note("contacting the peers listed in the invitation");
     if let Some(note) = private_addresses_note(invitation) {
         output.note(&format!("note: {note}"));
     }
-    let inspection = host.inspect(invitation, output).await?;
+}
+
+/// An invitation's manifest, and an estimate of what its session would cost.
+fn costs_of(
+    inspection: &Inspection,
+    invitation: &Invitation,
+    config: &Config,
+    copy: DatasetCopy,
+) -> Result<(SignedManifest, Costs), CommandError> {
     let manifest = inspection.manifest(invitation)?;
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let costs = Costs::of(&charter, invitation, inspection.activity, config, copy);
@@ -209,7 +228,9 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     let (config, proxy) = SettingsWithProxy::default().resolve(dir)?;
     let config = Config { upnp: false, ..config };
     let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
-    let (manifest, costs) = costs_of(&mut host, &invitation, &config, DatasetCopy::default(), output).await?;
+    say_contacting(&invitation, output);
+    let inspection = host.inspect(&invitation, output).await?;
+    let (manifest, costs) = costs_of(&inspection, &invitation, &config, DatasetCopy::default())?;
     let own = host.folder().session(invitation.session);
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;

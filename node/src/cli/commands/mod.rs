@@ -1,5 +1,6 @@
 //! The subcommands. Each file holds a command's arguments, help, implementation and tests.
 
+pub(crate) mod accept;
 pub mod audit;
 pub mod bench;
 pub(crate) mod change;
@@ -25,11 +26,13 @@ pub mod plan;
 pub mod predict;
 pub mod preview;
 pub(crate) mod remove;
+mod replying;
 pub mod run;
 pub mod sample;
 pub(crate) mod service;
 pub mod sessions;
 pub(crate) mod set;
+pub(crate) mod status;
 pub(crate) mod stop;
 pub(crate) mod summarize;
 pub mod verify;

@@ -20,6 +20,9 @@ impl Foreground {
     /// Answers a request, now or later.
     pub(super) async fn serve(&mut self, request: Request) {
         match request.question.command {
+            Verb::Overview if let Some(changes) = request.question.reach.clone() => {
+                self.serve_reach(*changes, request).await
+            }
             Verb::Overview => request.answer(Ok(vec![self.overview()])),
             Verb::Dashboard => request.answer(self.dashboard().map(|addresses| vec![addresses])),
             Verb::Set => {
@@ -185,7 +188,7 @@ impl Foreground {
     }
 
     /// The sessions that match a name or id prefix; all sessions if none is given.
-    fn choose(&self, name: Option<&str>) -> Result<Vec<Hash>, String> {
+    pub(super) fn choose(&self, name: Option<&str>) -> Result<Vec<Hash>, String> {
         let Some(name) = name else { return Ok(self.sessions.keys().copied().collect()) };
         let mut chosen: Vec<_> = self
             .sessions

@@ -6,18 +6,20 @@
 //! |---|---|
 //! | `hosted`, `steering` | each session's state, and how pauses and limits change it |
 //! | `asked`, `changing`, `resetting`, `revoking`, `handover` | requests from other commands |
+//! | `reaching` | port mappings, and who can reach the node |
 //! | `opening`, `display`, `shown`, `forecast`, `trend` | the terminal |
-//! | `overview`, `history` | the status as JSON |
+//! | `overview`, `recording` | the status as JSON, and the stored summary |
 
 mod asked;
 mod changing;
 mod display;
 mod forecast;
 mod handover;
-mod history;
 mod hosted;
 mod opening;
 mod overview;
+mod reaching;
+mod recording;
 mod resetting;
 mod revoking;
 mod shown;
@@ -43,7 +45,7 @@ use crate::daemon::local_socket::{Request, Server};
 use crate::daemon::saved::mark_left;
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use crate::session::node::{Node, NodeError, Reach, SessionHandle, SessionStatus};
+use crate::session::node::{Node, NodeError, SessionHandle, SessionStatus};
 use crate::terminal::log_file;
 use crate::terminal::output::{Output, Progress, is_verbose};
 use crate::terminal::report::{Line, Report, ending_word};
@@ -115,6 +117,7 @@ pub(crate) struct Foreground {
     stopping: bool,
     /// Whether to keep running without a session.
     pub waits: bool,
+    pub reaching: reaching::Reaching,
 }
 
 /// Removes the node's port mappings from the router however the command ends.
@@ -131,14 +134,6 @@ impl Drop for Foreground {
     }
 }
 
-/// Makes a node reachable through the home router and the bootstrap nodes.
-async fn announce(node: &Node, config: &Config) {
-    if config.upnp {
-        node.ask_router();
-    }
-    node.enter(config.bootstrap.clone()).await;
-}
-
 impl Foreground {
     /// Starts the node: identity, sockets, local socket.
     pub async fn start(
@@ -146,6 +141,7 @@ impl Foreground {
         proxy: Option<Proxy>,
         output: Output,
     ) -> Result<Foreground, CommandError> {
+        crate::daemon::reach::stun_server(config, proxy.is_some())?;
         let signals = Signals::new()?;
         let node = Node::start_behind(config.node.clone(), proxy.clone()).await?;
         let folder = node.folder().clone();
@@ -196,8 +192,9 @@ impl Foreground {
             signals,
             stopping: false,
             waits: false,
+            reaching: Default::default(),
         };
-        announce(&foreground.node, config).await;
+        foreground.node.enter(config.bootstrap.clone()).await;
         Ok(foreground)
     }
 
@@ -216,27 +213,6 @@ impl Foreground {
         let addresses = self.node.listen_addresses().iter().map(ToString::to_string).collect();
         let dir = self.node.folder().path().display().to_string();
         self.say(Line::new(Report::Started { key: self.node.key(), addresses, dir }));
-    }
-
-    /// Warns if the node is not reachable from the internet.
-    pub fn warn_if_alone(&self) {
-        let all = self.config.node.advertise.iter().cloned().chain(self.node.listen_addresses());
-        match all.map(|address| Reach::of(&address)).min() {
-            Some(Reach::World) => {}
-            Some(Reach::Network) => self.output.note(
-                "note: the invitation has only private addresses, so it works only in this node's local network. To \
-                 accept peers from the internet, pass --bootstrap HOST, or forward a port (TCP and UDP) and the next \
-                 one (UDP) on your router and pass --listen PORT --advertise PUBLIC-IP:PORT",
-            ),
-            None if self.proxy.is_some() => self.output.note(
-                "warning: with --proxy this node accepts no connections, so the invitation has no address; pass \
-                 --listen PORT or --bootstrap HOST",
-            ),
-            Some(Reach::Machine) | None => self.output.note(
-                "warning: this node listens on loopback only, so the invitation works only on this machine; \
-                 use --listen and --advertise to set other addresses",
-            ),
-        }
     }
 
     /// Reports that a session is complete and runs only to serve its last blocks.
@@ -272,29 +248,30 @@ impl Foreground {
         let mut asked = false;
         while self.waits || self.sessions.values().any(Hosted::is_live) {
             tokio::select! {
-                Some(news) = self.inbox.recv() => self.take(news).await,
-                Some(request) = self.requests.recv() => self.serve(request).await,
-                _ = tick.tick() => {
-                    self.steer().await;
-                    self.draw();
-                }
-                () = self.signals.next() => {
-                    if self.stopping {
-                        return Err(CommandError::Failed("stopped immediately".into()));
-                    }
-                    self.output.note("stopping; press Ctrl-C again to stop immediately");
-                    deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
-                    self.stop().await;
-                }
-                () = &mut stop, if !asked => {
-                    asked = true;
-                    deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
-                    self.stop().await;
-                }
-                () = &mut deadline => {
-                    return Err(CommandError::Failed("the graceful shutdown timed out".into()));
-                }
-            }
+                            Some(news) = self.inbox.recv() => self.take(news).await,
+                            Some(request) = self.requests.recv() => self.serve(request).await,
+                            _ = tick.tick() => {
+                                self.steer().await;
+                                self.report_reach();
+            self.draw();
+                            }
+                            () = self.signals.next() => {
+                                if self.stopping {
+                                    return Err(CommandError::Failed("stopped immediately".into()));
+                                }
+                                self.output.note("stopping; press Ctrl-C again to stop immediately");
+                                deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
+                                self.stop().await;
+                            }
+                            () = &mut stop, if !asked => {
+                                asked = true;
+                                deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
+                                self.stop().await;
+                            }
+                            () = &mut deadline => {
+                                return Err(CommandError::Failed("the graceful shutdown timed out".into()));
+                            }
+                        }
             self.follow_holds().await;
         }
         self.finish().await
@@ -323,9 +300,8 @@ impl Foreground {
         let mut warning = None;
         match (&mut line.report, self.sessions.get_mut(&session)) {
             (Report::Trained { steps_per_second, .. }, _) => {
-                let forecast = self.forecast.take_if(|_| *steps_per_second > 0.0);
-                for note in forecast.iter().flat_map(|forecast| forecast.notes(*steps_per_second)) {
-                    self.output.note(&note);
+                if let Some(forecast) = self.forecast.take_if(|_| *steps_per_second > 0.0) {
+                    forecast.report(*steps_per_second, self.node.folder(), self.output);
                 }
             }
             (Report::Paused { reason, wait }, Some(hosted)) => {
@@ -354,6 +330,10 @@ impl Foreground {
 
     /// Reports that a session has ended for good.
     fn conclude(&mut self, session: Hash, outcome: Result<Ending, NodeError>) {
+        self.sessions.entry(session).and_modify(|hosted| {
+            hosted.record(&self.node);
+            hosted.store_summary();
+        });
         let Some(hosted) = self.sessions.get(&session) else { return };
         let report = match &outcome {
             Ok(ending) => Report::Ended { ending: ending_word(*ending).into() },
@@ -367,8 +347,12 @@ impl Foreground {
                 self.node.reconnect(&running.control.roster().connected);
             }
         }
-        hosted.validation.iter().filter(|_| !is_verbose()).for_each(|line| self.say_as_text(line));
+        let conclusion = hosted.conclusion().filter(|_| outcome.is_ok());
+        if let Some(line) = hosted.validation.as_ref().filter(|_| !is_verbose() && conclusion.is_none()) {
+            self.say_as_text(line);
+        }
         self.say(line);
+        conclusion.iter().for_each(|text| self.tell(session, text));
         if matches!(outcome, Ok(Ending::Left)) {
             mark_left(self.node.folder(), session, true);
         }
@@ -401,6 +385,9 @@ impl Foreground {
         self.requests.close();
         while self.requests.try_recv().is_ok() {}
         self.server.flush().await;
+        if let Some(dashboard) = self.dashboard.take() {
+            dashboard.close(self.session_objects()).await;
+        }
         let failed =
             std::mem::take(&mut self.sessions).into_values().filter_map(|hosted| hosted.outcome?.err());
         self.failure.take().into_iter().chain(failed).next().map_or(Ok(()), Err)
@@ -409,7 +396,7 @@ impl Foreground {
 
 fn stays_online(name: &str, height: u64) -> String {
     format!(
-        "{name} is complete at height {height}; it stays online so that other peers can fetch the last blocks"
+        "{name} is complete at height {height}; it stays online so that other peers can fetch the last blocks, until `driftless stop`"
     )
 }
 

@@ -185,6 +185,7 @@ impl Foreground {
     }
 
     async fn start_session(&mut self, session: Hash) -> Result<SessionStatus, CommandError> {
+        self.update_port_mappings().await;
         let gone = || CommandError::Failed("the session has stopped".into());
         let hosted = self.sessions.get(&session).ok_or_else(gone)?;
         let (options, has_engine, uses_script) =
@@ -250,7 +251,7 @@ impl Foreground {
         }
         match self.node.restarted(self.config.node.clone(), self.proxy.clone()).await {
             Ok(node) => {
-                super::announce(&node, &self.config).await;
+                node.enter(self.config.bootstrap.clone()).await;
                 (self.node, self.offline_since, self.connect_problem) = (node, None, None);
                 Ok(())
             }

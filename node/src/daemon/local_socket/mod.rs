@@ -114,6 +114,9 @@ pub struct Question {
     /// With `change`: whether a person can be asked. A doubtful change is then answered with `doubts`, and is not made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) interactive: bool,
+    /// With `overview`: make these changes, and report only who can reach the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reach: Option<Box<super::reach::Changes>>,
 }
 
 /// What `inspect`, `fetch` and `open` need of the command that hands a session over.
@@ -145,6 +148,7 @@ impl Question {
             handover: None,
             changes: Vec::new(),
             interactive: false,
+            reach: None,
         }
     }
 

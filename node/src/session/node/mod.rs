@@ -34,6 +34,7 @@ use tracing::Instrument;
 
 use super::admissions::Admissions;
 use super::driver::{self, Channels, Driver, Members, Parts, Roster};
+use super::readers::follower_ticket;
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits, Proxy};
@@ -42,7 +43,7 @@ use crate::store::{Folder, FolderLock};
 use discovery::data_ports::DataPorts;
 pub(crate) use discovery::met::read as known_members;
 use discovery::peer_exchange::PeerExchange;
-use discovery::sockets::Sockets;
+use discovery::sockets::{ChosenPort, Sockets};
 use discovery::{forwarding, met};
 use prepared::Prepared;
 use router::Router;
@@ -53,9 +54,14 @@ pub use super::admissions::InvitationOptions;
 #[doc(hidden)]
 pub use super::admissions::InvitationOptions as Wish;
 pub use super::driver::{SessionEvent, SessionStatus};
+pub(crate) use discovery::exposure::Exposure;
+pub(crate) use discovery::forwarding::{RouterAnswer, When};
+pub(crate) use discovery::listen::has_port;
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
-pub(crate) use discovery::tried::private_addresses_note;
+pub(crate) use discovery::replies::Reply;
+pub(crate) use discovery::stun::{Nat, StunServer};
+pub(crate) use discovery::tried::{private_addresses_note, target_of};
 pub use error::NodeError;
 pub(crate) use folder::{OWN_TEXTS, create_folder, keep_private_list};
 pub use folder::{SessionFiles, SessionFiles as FoundingFiles, genesis_state};
@@ -94,12 +100,15 @@ struct Inner {
     control: Control,
     router: Router,
     forwarding: Mutex<Option<forwarding::Task>>,
+    /// The STUN server's latest answer.
+    nat: Mutex<Nat>,
     lasting: Arc<Lasting>,
 }
 
 /// What a node keeps while it is offline.
 struct Lasting {
     _lock: FolderLock,
+    port: ChosenPort,
     meter: Meter,
     name: watch::Sender<Option<DisplayName>>,
     /// The height and block of each session's invitation.
@@ -121,9 +130,16 @@ impl Node {
             tracing::warn!("{problem}");
         }
         let folder = Folder::create(&options.dir)?;
-        let (meter, name, invited, keeps_serving, disk_limit) = Default::default();
-        let lasting =
-            Arc::new(Lasting { _lock: folder.lock()?, meter, name, invited, keeps_serving, disk_limit });
+        let (port, meter, name, invited, keeps_serving, disk_limit) = Default::default();
+        let lasting = Arc::new(Lasting {
+            _lock: folder.lock()?,
+            port,
+            meter,
+            name,
+            invited,
+            keeps_serving,
+            disk_limit,
+        });
         Node::connect(folder, lasting, options, proxy).await
     }
 
@@ -157,12 +173,12 @@ impl Node {
         };
         let Sockets { control, events, data_ports } = match proxy {
             Some(proxy) => Sockets::behind(proxy, listen, config).await?,
-            None => Sockets::open(listen, &folder, &config).await?,
+            None => Sockets::open(listen, &lasting.port, &folder, &config).await?,
         };
         let router = Router::start(control.clone(), events);
-        let forwarding = Mutex::default();
+        let (forwarding, nat) = Default::default();
         let inner =
-            Inner { advertise, data_ports, folder, signer, seed, control, router, forwarding, lasting };
+            Inner { advertise, data_ports, folder, signer, seed, control, router, forwarding, nat, lasting };
         Ok(Node { inner: Arc::new(inner) })
     }
 
@@ -294,7 +310,9 @@ impl Node {
             disk_limit: inner.lasting.disk_limit.clone(),
             folder: inner.folder.session(id),
             hello: self.data_addresses(&plane),
-            admittance: options.ticket.as_ref().map(|ticket| ticket.admit(id, self.key())),
+            admittance: follower_ticket(&charter)
+                .or(options.ticket)
+                .map(|ticket| ticket.admit(id, self.key())),
             stand: options.stand,
             threads: options.compute.threads,
             neighbours: {
@@ -338,6 +356,7 @@ impl Node {
         let peer_exchange = PeerExchange {
             own: self.key(),
             session: id,
+            folder: folder.clone(),
             control: control.clone(),
             router: router.clone(),
             members: members.clone(),
@@ -373,6 +392,7 @@ impl Node {
         self.remove_port_mappings().await;
         self.inner.control.clone().shutdown().await;
         self.inner.data_ports.close();
+        self.inner.lasting.port.closed();
     }
 }
 

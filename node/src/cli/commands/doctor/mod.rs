@@ -2,6 +2,7 @@
 
 mod network;
 mod path;
+mod reach;
 
 use std::io::Write;
 use std::path::Path;
@@ -24,7 +25,7 @@ const LITTLE_DISK: u64 = 2_000_000_000;
 
 /// Check the GPU, the disk, the clock, the ports, UDP, NAT, and the delay and loss to other peers. The exit code is 1 if a check fails.
 ///
-/// The network checks contact only your bootstrap nodes and your sessions' peers.
+/// The network checks contact only your router, your STUN server, your bootstrap nodes and your sessions' peers.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless doctor\n  driftless doctor --bootstrap boot.example.org")]
 pub struct DoctorArguments {

@@ -10,7 +10,6 @@ use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
 use crate::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
-use crate::daemon::resume::{saved_addresses, saved_proxy};
 use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
@@ -24,12 +23,10 @@ const ADDRESSES: usize = 32;
 pub(super) async fn check(
     folder: &Folder,
     typed: &[String],
-) -> Result<[(&'static str, Finding); 5], CommandError> {
+) -> Result<[(&'static str, Finding); 6], CommandError> {
     let sessions = folder.sessions()?;
-    let settings =
-        Settings { bootstrap: typed.to_vec(), ..Settings::default() }.or(saved_addresses(&sessions));
-    let (config, proxy) =
-        SettingsWithProxy { settings, proxy: saved_proxy(&sessions)? }.resolve(folder.path().to_owned())?;
+    let settings = Settings { bootstrap: typed.to_vec(), ..Settings::default() };
+    let (config, proxy) = SettingsWithProxy::from(settings).resolve(folder.path().to_owned())?;
     let mut targets = config.bootstrap.concat();
     if targets.is_empty() {
         let addresses =
@@ -82,6 +79,7 @@ pub(super) async fn check(
         ("udp", udp_finding),
         ("nat", nat),
         ("path", path),
+        ("reach", super::reach::check(folder, &config, proxy).await),
     ])
 }
 
@@ -126,9 +124,7 @@ fn nat(observed: &Multiaddr) -> Finding {
         }
         (false, _) => (
             Verdict::Warning,
-            format!(
-                "peers see this machine as {ip}, behind NAT. You can train, but to create sessions or vote, use --bootstrap or forward ports"
-            ),
+            format!("peers see this machine as {ip}, behind NAT; the reach check says what follows"),
         ),
     }
 }

@@ -1,13 +1,13 @@
 //! `driftless new`: creates a session and trains in it. The module `creation` builds its manifest.
 
 mod estimate;
+mod introduction;
 mod options;
 mod repeated;
 mod request;
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_tables::TableError;
 
@@ -17,18 +17,17 @@ use crate::creation::hub::{Fetched, Files};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
-use crate::creation::{compatibility, disclosure, forecast, successor};
+use crate::creation::{compatibility, disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
-use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::daemon::{reach, saved};
 use crate::engine::shape_of;
 use crate::engine::table::TableSettings;
 use crate::error::{CommandError, no_privacy};
 use crate::privacy::{Budget, Ledger};
 use crate::session::node::create_folder;
-use crate::session::wait::dependence;
 use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::{Line, ParentState, Report, short};
@@ -66,18 +65,26 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let (config, proxy) = typed.resolve(dir)?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;
-        let created = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?.session;
-        let text = created.manifest.manifest().to_toml().map_err(TermsError::from)?;
+        let created = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?;
+        created.outlook.details.iter().for_each(|line| output.note(line));
+        let text = created.session.manifest.manifest().to_toml().map_err(TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
     let host = Host::start(&typed, &config, proxy, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
-    let Created { session: created, budget, has_default_end, dataset_memory, .. } =
+    let Created { session: created, budget, has_default_end, dataset_memory, mut outlook, .. } =
         create(options, &request, folder, scratch.path(), output)?;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
-    estimate::check(&manifest, &request, dataset_memory, options.force, &config, output)?;
+    outlook.details.push(estimate::check(
+        &manifest,
+        &request,
+        dataset_memory,
+        options.force,
+        &config,
+        output,
+    )?);
     if !manifest.model.is_external() {
         config.compute.check(&shape_of(&manifest.model))?;
     }
@@ -96,15 +103,13 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     parent.map(|parent| successor::inherit_credit(parent, &own)).transpose()?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     drop((created, scratch));
-    saved::keep(&own, &typed, None)?;
+    saved::keep(&own, &typed.remember_network(folder)?, None)?;
     options.network.keep_tensorboard(&own)?;
-    if let Some(end) = manifest.stop_at.filter(|_| has_default_end) {
+    reach::publish_if_open(&own, &manifest)?;
+    if has_default_end && manifest.stop_at.is_some() {
         own.stay_online()?;
-        output.note(&format!(
-            "note: the session ends with its learning rate schedule, after {end} tokens, and this peer then stays online. \
-             `driftless change --end` moves the end, and a session created with --forever has none"
-        ));
     }
+    introduction::print(folder, &manifest, outlook, output);
     start(host, &own, &manifest, &request, output).await
 }
 
@@ -118,7 +123,7 @@ fn create(
 ) -> Result<Created, CommandError> {
     let creator =
         Creator { signer: &identity::own(folder)?, scratch, output, will_run: !options.print_manifest };
-    let created = match (request.create(creator), &request.source, &options.model) {
+    let mut created = match (request.create(creator), &request.source, &options.model) {
         (Err(CommandError::Table(TableError::TooWide { .. })), Source::Table(_), Some(model)) => {
             options.request_without_schema(model, output)?.create(creator)?
         }
@@ -132,7 +137,7 @@ fn create(
     };
     let manifest = created.session.manifest.manifest();
     disclosure::check(request, manifest, output)?;
-    forecast::report_share(manifest, &request.peers, created.around, output);
+    created.outlook.details.extend(forecast::check_share(manifest, request, created.around, output));
     check_stability(options, manifest, output)?;
     if let Some(note) = compatibility::note(request, manifest) {
         output.note(&note);
@@ -161,20 +166,24 @@ async fn start(
         Host::Own(foreground) => foreground,
         Host::Other(node) => {
             node.open(own, &Settings::default(), false, output).await?;
+            // A node of an earlier release gives no verdict.
+            let verdict = reach::ask(&node.folder, Some(short(session)), Default::default()).await.ok();
             for answer in ask(&node.folder, Question::new(Verb::Invite, Some(short(session)))).await? {
                 output.line(&created(text_of(&answer, "invitation")), &Progress::hidden());
             }
-            warn_of_voters(manifest, output);
+            verdict.iter().for_each(|verdict| verdict.say(output));
             return Ok(());
         }
     };
-    foreground.say_started();
+    if outlook::shows_details(output) {
+        foreground.say_started();
+    }
     foreground.add(own, SettingsWithProxy::default(), false)?;
     let status = foreground.open(session).await?;
+    let verdict = foreground.first_verdict().await;
     foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));
-    foreground.warn_if_alone();
-    warn_of_voters(manifest, output);
-    foreground.forecast(Forecast::new(manifest, request.peers));
+    verdict.say(output);
+    foreground.forecast(Forecast::new(manifest, request.likely_peers()));
     foreground.run(std::future::pending()).await
 }
 
@@ -246,13 +255,4 @@ fn warn_of_bytes(manifest: &Manifest, output: Output) {
 fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
     let made = tempfile::Builder::new().prefix("texts-").tempdir_in(folder.path());
     made.map_err(|source| CommandError::File { path: folder.path().to_owned(), source })
-}
-
-/// Warns if the session cannot tolerate an offline voter, which is the case with fewer than 4.
-fn warn_of_voters(manifest: &Manifest, output: Output) {
-    let voters = manifest.committee.founding_seats().len();
-    // Whoever asks for a sole voter knows that.
-    if manifest.committee.needs_every_seat() && !matches!(manifest.committee, Committee::Steward { .. }) {
-        output.note(&format!("note: {}", dependence(manifest, voters, true)));
-    }
 }

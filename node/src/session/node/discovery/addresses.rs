@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
@@ -10,7 +10,6 @@ use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
 use super::bootstraps::Bootstrap;
-use super::forwarding::Forwarding;
 use super::listen;
 use super::seed_addresses::SeedAddresses;
 use crate::blobs::DataPlane;
@@ -37,22 +36,6 @@ impl Node {
         let _ = tokio::time::timeout(ENTER, relays.wait_for(|relays| relays.len() >= wanted)).await;
     }
 
-    /// Starts asking the home router, if there is one, to forward this peer's ports.
-    pub fn ask_router(&self) {
-        let Inner { control, router, data_ports, seed, forwarding, .. } = &*self.inner;
-        let (control, router, data) = (control.clone(), router.clone(), data_ports.taken());
-        let mut task = forwarding.lock().unwrap_or_else(PoisonError::into_inner);
-        task.get_or_insert_with(|| Forwarding::start(control, router, data, seed));
-    }
-
-    /// Stops asking the router, and removes the mappings that it has made.
-    pub(crate) async fn remove_port_mappings(&self) {
-        let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(task) = task {
-            task.stop().await;
-        }
-    }
-
     /// The control plane's listen addresses, the most useful first: by reach, then the default route's, and QUIC
     /// before TCP.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
@@ -67,7 +50,7 @@ impl Node {
         let leading = peers.iter().filter(|(_, address)| is_relayed(address));
         let leading: Vec<_> =
             leading.flat_map(|(_, address)| with_tcp(to_relay(address))).map(|relay| (None, relay)).collect();
-        for (key, address) in peers.iter().chain(&leading) {
+        for (key, address) in peers.iter().chain(&leading).filter(|(_, address)| listen::has_port(address)) {
             // In a relayed address the last key is the peer's; the relay's comes earlier.
             let named = match address.iter().last() {
                 Some(Protocol::P2p(peer)) => key_of(&peer),
@@ -117,14 +100,17 @@ impl Node {
     /// The addresses to advertise. Loopback addresses are omitted unless there are no others.
     pub(crate) fn addresses_for_others(&self) -> Vec<Multiaddr> {
         let mut addresses = self.inner.advertise.clone();
-        addresses
-            .extend(self.listen_addresses().into_iter().filter(|own| !self.inner.advertise.contains(own)));
+        for address in self.stun_address().into_iter().chain(self.listen_addresses()) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
         listen::for_others(addresses)
     }
 }
 
 /// An address, and TCP on the same port if it uses QUIC: an invitation may have room for only one address of a relay.
-fn with_tcp(address: Multiaddr) -> impl Iterator<Item = Multiaddr> {
+pub(super) fn with_tcp(address: Multiaddr) -> impl Iterator<Item = Multiaddr> {
     let parts = address.iter().filter(|part| *part != Protocol::QuicV1);
     let tcp: Multiaddr =
         parts.map(|part| if let Protocol::Udp(port) = part { Protocol::Tcp(port) } else { part }).collect();

@@ -2,7 +2,7 @@
 //! range.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -83,6 +83,11 @@ impl DataPorts {
     /// Frees the port of a session that ended.
     pub fn release(&self, port: u16) {
         self.taken.send_if_modified(|taken| taken.remove(&port));
+    }
+
+    /// Whether the node listens at this address of its machine.
+    pub fn covers(&self, ip: IpAddr) -> bool {
+        self.first.is_some_and(|first| first.ip().is_unspecified() || first.ip() == ip)
     }
 
     /// Watches the ports in use.

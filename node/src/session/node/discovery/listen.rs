@@ -61,6 +61,17 @@ pub(super) fn is_tcp(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::Tcp(_)))
 }
 
+/// False for a bare IP address, which stands for a NAT that changes ports.
+pub(crate) fn has_port(address: &Multiaddr) -> bool {
+    ip_of(address).is_none_or(|ip| *address != Multiaddr::from(ip))
+}
+
+/// Whether the internet routes to an address. A router without a link reports 0.0.0.0, and DS-Lite uses 192.0.0.0/29 (RFC 7335).
+pub(super) fn is_public(ip: IpAddr) -> bool {
+    let is_reserved = matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0, _]));
+    Reach::of(&ip.into()) == Reach::World && !ip.is_unspecified() && !is_reserved
+}
+
 /// Sorts this node's addresses, the most useful to others first.
 pub(super) fn by_usefulness(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     sorted(addresses, &default_route_sources())
@@ -84,7 +95,7 @@ pub(super) fn is_like_a_bridge(ip: IpAddr) -> bool {
 
 /// The addresses from which this machine reaches the internet. Connecting a UDP socket looks up the route and sends
 /// nothing; the destinations are documentation addresses (RFC 5737, RFC 3849).
-fn default_route_sources() -> Vec<IpAddr> {
+pub(super) fn default_route_sources() -> Vec<IpAddr> {
     let source = |(any, destination): (IpAddr, IpAddr)| {
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect((destination, 9)).ok()?;

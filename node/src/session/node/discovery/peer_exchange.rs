@@ -3,7 +3,7 @@
 //! A new member knows only the peers in its invitation, which may leave. It therefore asks members for
 //! addresses until it is connected to all voters and to eight other members, since votes travel directly between
 //! voters. Known members are redialled at their last address. While none is connected, the invitation's
-//! addresses are tried again.
+//! addresses are tried again. Joiners whose replies are stored are always dialled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,12 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
 use super::neighbourhood::Neighbourhood;
+use super::replies::Reply;
 use super::seed_addresses::SeedAddresses;
 use crate::control::Control;
 use crate::session::driver::Members;
 use crate::session::node::router::Router;
+use crate::store::SessionFolder;
 
 /// Target number of connected members, in addition to the voters.
 const ENOUGH: usize = 8;
@@ -35,6 +37,7 @@ const TRIES: usize = 64;
 pub(crate) struct PeerExchange {
     pub own: PeerKey,
     pub session: Hash,
+    pub folder: SessionFolder,
     pub control: Control,
     pub router: Router,
     pub members: Arc<Members>,
@@ -50,6 +53,7 @@ impl PeerExchange {
         for turn in 0_usize.. {
             tick.tick().await;
             self.keep_members(&mut kept);
+            self.keep_replies().await;
             let connected = self.connected();
             let members: Vec<PeerKey> =
                 connected.iter().copied().filter(|peer| self.members.knows(peer)).collect();
@@ -111,6 +115,14 @@ impl PeerExchange {
             }
             stays
         });
+    }
+
+    /// Dials the joiners whose replies `driftless accept` has stored, whether or not they are members at present.
+    async fn keep_replies(&self) {
+        let folder = self.folder.clone();
+        for reply in tokio::task::spawn_blocking(move || Reply::stored(&folder)).await.unwrap_or_default() {
+            self.control.keep(reply.key, reply.addresses());
+        }
     }
 
     async fn ask(&self, member: PeerKey) -> Vec<Introduction> {

@@ -23,6 +23,8 @@ enum Outcome {
     /// The proxy made no connection.
     Proxy(String),
     Other(String),
+    /// The connection was refused at a private address, which is another machine in every network.
+    RefusedNearby,
     Silent,
     NoWay,
     /// No transport takes the address.
@@ -55,6 +57,7 @@ impl Outcome {
             Outcome::Refused => "connection refused (the machine is up, but no node listens there)",
             Outcome::Proxy(reason) | Outcome::Other(reason) => reason,
             Outcome::Silent => "no answer",
+            Outcome::RefusedNearby => "connection refused (no node listens there in this network)",
             Outcome::NoWay => "no route to host",
             Outcome::Unusable => "this kind of address cannot be used (a proxy carries only TCP)",
         }
@@ -72,6 +75,7 @@ impl Tried {
             let outcome = match Outcome::of(reason) {
                 // A relay's errors are about streams.
                 Outcome::Other(_) if is_relayed(address) => Outcome::Silent,
+                Outcome::Refused if Reach::of(address) == Reach::Network => Outcome::RefusedNearby,
                 outcome => outcome,
             };
             self.note(target_of(address), outcome);
@@ -127,14 +131,14 @@ impl Tried {
     }
 }
 
-/// What to tell both sides about an invitation that has addresses, but no public one.
+/// What to tell a joiner about an invitation that has addresses, but no public one.
 pub(crate) fn private_addresses_note(invitation: &Invitation) -> Option<&'static str> {
     let addresses = invitation.addresses.iter().filter_map(|address| address.parse::<Multiaddr>().ok());
     match addresses.map(|address| Reach::of(&address)).min()? {
         Reach::World => None,
         Reach::Network => Some(
-            "the invitation has only private addresses, so it works only in the inviting node's local network. For other \
-             networks, that node must run with --bootstrap HOST or --advertise PUBLIC-IP:PORT and make a new invitation",
+            "the invitation has only private addresses, so other networks need a reply, or an invitation made with --stun or \
+             --bootstrap",
         ),
         Reach::Machine => Some(
             "the invitation has only loopback addresses, so it works only on the inviting node's machine. For other \
@@ -144,7 +148,7 @@ pub(crate) fn private_addresses_note(invitation: &Invitation) -> Option<&'static
 }
 
 /// Formats an address for people; QUIC and TCP share a port.
-fn target_of(address: &Multiaddr) -> String {
+pub(crate) fn target_of(address: &Multiaddr) -> String {
     let port = address.iter().find_map(|part| match part {
         Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
         _ => None,

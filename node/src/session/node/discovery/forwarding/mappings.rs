@@ -43,63 +43,86 @@ pub(super) struct Mappings {
     /// PCP's nonces are derived from it.
     secret: [u8; 32],
     open: Vec<(Port, Mapping)>,
+    /// Shortens the search for a UPnP router.
+    pub search_limit: Option<Duration>,
 }
 
 impl Mappings {
     pub(super) fn new(routers: Routers, seed: &[u8; 32]) -> Mappings {
-        Mappings { routers, secret: blake3::derive_key("driftless PCP nonces", seed), open: Vec::new() }
+        Mappings {
+            routers,
+            secret: blake3::derive_key("driftless PCP nonces", seed),
+            open: Vec::new(),
+            search_limit: None,
+        }
     }
 
-    /// Makes or renews mappings from `seen` to `own` for exactly these ports. Returns the time until the next renewal.
+    /// Makes or renews mappings to `own` for exactly these ports. Returns their external address, which must be `seen` if
+    /// that is known, and the time until the next renewal.
     pub(super) async fn update(
         &mut self,
         own: IpAddr,
-        seen: IpAddr,
+        seen: Option<IpAddr>,
         ports: &[Port],
-    ) -> Result<Duration, Refusal> {
+    ) -> Result<(IpAddr, Duration), Refusal> {
         self.keep_only(ports).await;
         let methods = match self.open.first() {
             Some((_, Mapping::Pcp(_))) => [Method::Pcp, Method::Upnp],
             _ => [Method::Upnp, Method::Pcp],
         };
-        let mut refusals = Vec::new();
+        let (mut refusals, mut has_second_nat) = (Vec::new(), false);
         for method in methods {
             let (name, mapped) = match method {
                 Method::Upnp => ("UPnP", self.by_upnp(own, seen, ports).await),
                 Method::Pcp => ("PCP", self.by_pcp(own, seen, ports).await),
             };
             match mapped {
-                Ok(lifetime) => return Ok((lifetime / 2).max(LOOK)),
-                Err(refusal) => refusals.push(format!("{name}: {refusal}")),
+                Ok((external, lifetime)) => return Ok((external, (lifetime / 2).max(LOOK))),
+                Err(refusal) => {
+                    has_second_nat |= matches!(refusal, Refusal::SecondNat(_));
+                    refusals.push(format!("{name}: {refusal}"));
+                }
             }
             self.remove_all().await;
         }
-        Err(Refusal::All(refusals.join("; ")))
+        Err(Refusal::All { reasons: refusals.join("; "), has_second_nat })
     }
 
     pub(super) async fn remove_all(&mut self) {
         self.keep_only(&[]).await;
     }
 
-    async fn by_upnp(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
-        let router = upnp::Router::find((self.routers.search)(), self.routers.timeout, seen).await?;
+    async fn by_upnp(
+        &mut self,
+        own: IpAddr,
+        seen: Option<IpAddr>,
+        ports: &[Port],
+    ) -> Result<(IpAddr, Duration), Refusal> {
+        let mut search = (self.routers.search)();
+        search.timeout = self.search_limit.or(Some(self.routers.timeout));
+        let router = upnp::Router::find(search, self.routers.timeout, seen).await?;
         for port in ports {
             router.map(own, *port).await?;
             self.record(*port, Mapping::Upnp(Box::new(router.clone())));
         }
-        Ok(LEASE)
+        Ok((router.external, LEASE))
     }
 
-    async fn by_pcp(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
+    async fn by_pcp(
+        &mut self,
+        own: IpAddr,
+        seen: Option<IpAddr>,
+        ports: &[Port],
+    ) -> Result<(IpAddr, Duration), Refusal> {
         let gateway = (self.routers.gateway)()?;
-        let mut shortest = LEASE;
+        let (mut external, mut shortest) = (seen, LEASE);
         for port in ports {
             let mapping = pcp::map(gateway, own, *port, &self.secret).await?;
             shortest = shortest.min(Duration::from_secs(mapping.lifetime().into()));
             self.record(*port, Mapping::Pcp(mapping.clone()));
-            pcp::check(&mapping, seen).await?;
+            external = Some(pcp::check(&mapping, external).await?);
         }
-        Ok(shortest)
+        Ok((external.ok_or_else(|| Refusal::Address("no port was asked for".into()))?, shortest))
     }
 
     fn record(&mut self, port: Port, mapping: Mapping) {

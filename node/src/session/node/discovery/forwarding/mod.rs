@@ -1,4 +1,4 @@
-//! Asks the home router to forward this peer's ports once its observed address shows that it is behind NAT.
+//! Asks the home router to forward this peer's ports if it is behind NAT.
 
 mod mappings;
 mod pcp;
@@ -7,30 +7,74 @@ mod tests;
 mod upnp;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use igd_next::PortMappingProtocol;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use self::mappings::{Mappings, Routers};
-use crate::control::{Control, Reach, ip_of};
+use super::data_ports::DataPorts;
+use super::listen::{default_route_sources, is_public};
+use crate::control::{Control, ip_of};
 use crate::session::node::router::Router;
 
 /// The lifetime that is asked for. A mapping is renewed after half of the lifetime that was granted.
 const LEASE: Duration = Duration::from_secs(3600);
 /// Retry interval after the router refuses.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Interval between checks for NAT, and the shortest one between renewals.
+/// How long the first search for a UPnP router takes, since a user may be waiting. A longer one follows if it fails.
+const FIRST_SEARCH: Duration = Duration::from_secs(1);
+/// Interval between checks for new ports and addresses, and the shortest one between renewals.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long the node's exit waits for the router to remove the mappings.
 const REMOVAL: Duration = Duration::from_secs(3);
 
 /// A port to forward; the external port has the same number.
 type Port = (PortMappingProtocol, u16);
+
+/// When the router is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum When {
+    Now,
+    /// Once a peer outside the local network has seen this one.
+    Seen,
+}
+
+/// What has come of asking the router.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RouterAnswer {
+    #[default]
+    NotAsked,
+    Pending,
+    /// The control plane has this public address.
+    Opened(SocketAddr),
+    /// No router answers, or it opens no port.
+    Refused,
+    SecondNat,
+}
+
+impl RouterAnswer {
+    pub(crate) fn is_open(self) -> bool {
+        matches!(self, RouterAnswer::Opened(_))
+    }
+}
+
+/// What the router is asked for. It is asked again when this changes.
+#[derive(PartialEq)]
+struct Wanted {
+    own: IpAddr,
+    /// The control plane's addresses at `own`.
+    listening: BTreeSet<Multiaddr>,
+    data: BTreeSet<u16>,
+    /// Where peers see this one, unless that is the address of the present mappings.
+    seen: Option<IpAddr>,
+}
 
 /// Maintains the node's port mappings.
 pub(crate) struct Forwarding {
@@ -41,10 +85,14 @@ pub(crate) struct Forwarding {
     mappings: Mappings,
     /// The forwarded addresses that the control plane knows.
     announced: Vec<Multiaddr>,
+    when: When,
+    answer: watch::Sender<RouterAnswer>,
 }
 
 /// The running [`Forwarding`]. Dropping it stops that too, without waiting.
 pub(crate) struct Task {
+    pub when: When,
+    pub answer: watch::Receiver<RouterAnswer>,
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
@@ -68,89 +116,110 @@ enum Refusal {
     NoGateway(String),
     #[error("the router does not report its external address: {0}")]
     Address(String),
-    #[error(
-        "there is a second NAT in front of the router: its external address is {has}, but peers see {seen}"
-    )]
-    Another { has: IpAddr, seen: IpAddr },
+    #[error("there is a second NAT in front of the router, whose external address is {0}")]
+    SecondNat(IpAddr),
     #[error("the router does not forward port {port}: {reason}")]
     Port { port: u16, reason: String },
-    #[error("{0}")]
-    All(String),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
+    #[error("{reasons}")]
+    All { reasons: String, has_second_nat: bool },
+}
+
+/// Fails unless a router's external address is public, and is the one that peers see.
+fn check_external(has: IpAddr, seen: Option<IpAddr>) -> Result<IpAddr, Refusal> {
+    if has.is_unspecified() {
+        return Err(Refusal::Address("it has none".into()));
+    }
+    if is_public(has) && seen.is_none_or(|seen| seen == has) { Ok(has) } else { Err(Refusal::SecondNat(has)) }
+}
+
+/// This machine's address on its default route, if a NAT must lie on that route.
+fn address_behind_nat() -> Option<IpAddr> {
+    default_route_sources().into_iter().find(|ip| ip.is_ipv4() && !ip.is_loopback() && !is_public(*ip))
 }
 
 impl Forwarding {
     /// Keeps the ports forwarded until the task is stopped. `seed` is the node's secret.
-    pub fn start(
-        control: Control,
-        router: Router,
-        data: watch::Receiver<BTreeSet<u16>>,
-        seed: &[u8; 32],
-    ) -> Task {
-        let mappings = Mappings::new(Routers::default(), seed);
-        let mut forwarding = Forwarding { control, router, data, mappings, announced: Vec::new() };
+    pub fn start(control: Control, router: Router, ports: &DataPorts, seed: &[u8; 32], when: When) -> Task {
+        let is_pending = when == When::Now && address_behind_nat().is_some_and(|own| ports.covers(own));
+        let (sender, answer) =
+            watch::channel(if is_pending { RouterAnswer::Pending } else { RouterAnswer::NotAsked });
+        let (mappings, data) = (Mappings::new(Routers::default(), seed), ports.taken());
+        let mut forwarding =
+            Forwarding { control, router, data, mappings, announced: Vec::new(), when, answer: sender };
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = forwarding.keep() => {}
                 _ = stopped => {}
             }
+            forwarding.announce(Vec::new());
             forwarding.mappings.remove_all().await;
         });
-        Task { stop, task }
+        Task { when, answer, stop, task }
     }
 
     async fn keep(&mut self) {
-        let mut outside = None;
+        let (mut asked, mut due) = (None, Instant::now());
         loop {
-            let seen = self.seen(outside).await;
-            outside = Some(seen);
-            let (addresses, pause) = self.forward(seen).await.unwrap_or_else(|reason| {
-                tracing::info!("automatic port forwarding failed: {reason}");
-                (Vec::new(), AGAIN)
-            });
-            self.announce(addresses);
+            if let Some(wanted) =
+                self.wanted().filter(|wanted| asked.as_ref() != Some(wanted) || Instant::now() >= due)
+            {
+                self.when = When::Now;
+                let pause = self.forward(&wanted, asked.is_none()).await;
+                (asked, due) = (Some(wanted), Instant::now() + pause);
+            }
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(LOOK) => {}
                 Ok(()) = self.data.changed() => {}
             }
         }
     }
 
-    /// An observed address that is not one of this peer's own, else the last one, `outside`; waits if there is neither.
-    /// Once ports are forwarded, the control plane lists `outside` among its own.
-    async fn seen(&self, outside: Option<IpAddr>) -> IpAddr {
-        let mut look = tokio::time::interval(LOOK);
-        loop {
-            look.tick().await;
-            let mut own: BTreeSet<IpAddr> =
-                self.control.listen_addresses().iter().filter_map(ip_of).collect();
-            own.retain(|ip| Some(*ip) != outside);
-            let far = |ip: &IpAddr| ip.is_ipv4() && Reach::of(&Multiaddr::from(*ip)) == Reach::World;
-            let observed = self.router.observed().into_iter().find(|ip| far(ip) && !own.contains(ip));
-            if let Some(ip) = observed.or(outside) {
-                return ip;
-            }
-        }
+    fn wanted(&self) -> Option<Wanted> {
+        let own = address_behind_nat()?;
+        let listening: BTreeSet<Multiaddr> = self
+            .control
+            .listen_addresses()
+            .into_iter()
+            .filter(|address| ip_of(address) == Some(own))
+            .collect();
+        let observed = self.router.observed();
+        let is_confirmed = self.announced.iter().filter_map(ip_of).any(|ip| observed.contains(&ip));
+        let seen = observed.into_iter().find(|ip| ip.is_ipv4() && is_public(*ip) && !is_confirmed);
+        let is_due = !listening.is_empty() && (self.when == When::Now || seen.is_some());
+        is_due.then(|| Wanted { own, listening, data: self.data.borrow().clone(), seen })
     }
 
-    /// Forwards all ports. Returns the control plane's external addresses and the time until the renewal.
-    async fn forward(&mut self, seen: IpAddr) -> Result<(Vec<Multiaddr>, Duration), Refusal> {
-        let data: Vec<u16> = self.data.borrow_and_update().iter().copied().collect();
-        // Find the local address that routes there; nothing is sent.
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.connect((seen, 1))?;
-        let own = socket.local_addr()?.ip();
-        let listening = self.control.listen_addresses();
-        let here = listening.iter().filter(|address| ip_of(address) == Some(own));
-        let outside: Vec<Multiaddr> =
-            here.filter_map(|address| address.replace(0, |_| Some(Protocol::from(seen)))).collect();
-        let data = data.into_iter().map(|port| (PortMappingProtocol::UDP, port));
-        let ports: Vec<Port> = outside.iter().filter_map(port_of).chain(data).collect();
-        let renew_in = self.mappings.update(own, seen, &ports).await?;
-        tracing::info!("the router forwards this peer's ports; other peers can reach it at {seen}");
-        Ok((outside, renew_in))
+    /// Asks for all ports and reports the answer. Returns the time until the router is asked again.
+    async fn forward(&mut self, wanted: &Wanted, is_first: bool) -> Duration {
+        let Wanted { own, listening, data, seen } = wanted;
+        let data = data.iter().map(|port| (PortMappingProtocol::UDP, *port));
+        let ports: Vec<Port> = listening.iter().filter_map(port_of).chain(data).collect();
+        self.mappings.search_limit = is_first.then_some(FIRST_SEARCH);
+        let (answer, pause) = match self.mappings.update(*own, *seen, &ports).await {
+            Ok((external, renew_in)) => {
+                self.announce(
+                    listening
+                        .iter()
+                        .filter_map(|address| address.replace(0, |_| Some(external.into())))
+                        .collect(),
+                );
+                (RouterAnswer::Opened((external, ports.first().map_or(0, |port| port.1)).into()), renew_in)
+            }
+            Err(refusal) => {
+                tracing::info!("automatic port forwarding failed: {refusal}");
+                self.announce(Vec::new());
+                let answer = match refusal {
+                    Refusal::All { has_second_nat: true, .. } => RouterAnswer::SecondNat,
+                    _ => RouterAnswer::Refused,
+                };
+                (answer, if is_first { Duration::ZERO } else { AGAIN })
+            }
+        };
+        // The control plane takes commands in order, so it lists the new addresses once it has answered this one.
+        self.control.sessions().await;
+        self.answer.send_replace(answer);
+        pause
     }
 
     /// Tells the control plane which addresses are forwarded now, and which have stopped being so.

@@ -8,7 +8,7 @@ use crab_nat::pcp::{self, BaseMapRequest, Failure, Nonce};
 use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, PortMappingType, TimeoutConfig, natpmp};
 use igd_next::PortMappingProtocol;
 
-use super::{LEASE, Port, Refusal};
+use super::{LEASE, Port, Refusal, check_external};
 
 /// A request is sent three times in about two seconds.
 const ANSWER: TimeoutConfig =
@@ -57,8 +57,8 @@ fn nonce(secret: &[u8; 32], protocol: InternetProtocol, port: u16) -> Nonce {
     [0, 1, 2].map(|at| u32::from_be_bytes(words[at]))
 }
 
-/// Fails unless a mapping leads from the same port number at `seen`.
-pub(super) async fn check(mapping: &PortMapping, seen: IpAddr) -> Result<(), Refusal> {
+/// A mapping's public address. Fails unless that agrees with `seen` and has the same port number.
+pub(super) async fn check(mapping: &PortMapping, seen: Option<IpAddr>) -> Result<IpAddr, Refusal> {
     let has: IpAddr = match mapping.mapping_type() {
         PortMappingType::Pcp { external_ip, .. } => external_ip.to_canonical(),
         PortMappingType::NatPmp => {
@@ -67,11 +67,10 @@ pub(super) async fn check(mapping: &PortMapping, seen: IpAddr) -> Result<(), Ref
         }
     };
     let (inside, outside) = (mapping.internal_port(), mapping.external_port());
-    if has != seen {
-        Err(Refusal::Another { has, seen })
-    } else if inside != outside {
+    check_external(has, seen)?;
+    if inside != outside {
         Err(Refusal::Port { port: inside.get(), reason: format!("it offers port {outside} instead") })
     } else {
-        Ok(())
+        Ok(has)
     }
 }

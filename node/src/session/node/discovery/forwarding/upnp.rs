@@ -8,27 +8,28 @@ use igd_next::aio::tokio::{Tokio, search_gateway};
 use igd_next::{AddPortError, SearchOptions};
 use tokio::time::timeout;
 
-use super::{LEASE, Port, Refusal};
+use super::{LEASE, Port, Refusal, check_external};
 
 /// A router that answers UPnP requests.
 #[derive(Clone)]
 pub(super) struct Router {
     gateway: Gateway<Tokio>,
+    pub external: IpAddr,
     /// How long it has for each answer.
     limit: Duration,
 }
 
 impl Router {
-    /// The first router that answers a search, if its external address is `seen`.
-    pub async fn find(mut search: SearchOptions, limit: Duration, seen: IpAddr) -> Result<Router, Refusal> {
-        search.timeout = Some(limit);
+    /// The first router that answers a search, if its external address is public and agrees with `seen`.
+    pub async fn find(
+        search: SearchOptions,
+        limit: Duration,
+        seen: Option<IpAddr>,
+    ) -> Result<Router, Refusal> {
         let gateway = search_gateway(search).await?;
         let has = timeout(limit, gateway.get_external_ip()).await?;
         let has = has.map_err(|error| Refusal::Address(error.to_string()))?;
-        if has != seen {
-            return Err(Refusal::Another { has, seen });
-        }
-        Ok(Router { gateway, limit })
+        Ok(Router { gateway, external: check_external(has, seen)?, limit })
     }
 
     /// Forwards a port to `own`: for [`LEASE`], or permanently if the router can do nothing else (error 725).

@@ -19,7 +19,9 @@ fn node(router: &MockRouter) -> Mappings {
 }
 
 async fn update(mappings: &mut Mappings, ports: &[Port]) -> Result<Duration, Refusal> {
-    mappings.update(OWN, EXTERNAL.into(), ports).await
+    let (external, renew_in) = mappings.update(OWN, None, ports).await?;
+    assert_eq!(external, EXTERNAL);
+    Ok(renew_in)
 }
 
 #[tokio::test]
@@ -75,7 +77,11 @@ async fn nat_pmp_is_tried_after_upnp_and_pcp_stay_silent() {
 #[tokio::test]
 async fn a_router_behind_a_second_nat_keeps_no_mapping() {
     let router = MockRouter::start(Upnp::PermanentOnly, Pcp::Strict).await;
-    let refusal = node(&router).update(OWN, [198, 51, 100, 9].into(), &PORTS).await.unwrap_err().to_string();
+    let refusal =
+        node(&router).update(OWN, Some([198, 51, 100, 9].into()), &PORTS).await.unwrap_err().to_string();
     assert_eq!(refusal.matches("second NAT").count(), 2, "{refusal}");
     assert!(router.mapped().is_empty());
+    for external in [[100, 64, 0, 1], [192, 168, 0, 2], [192, 0, 0, 2], [0, 0, 0, 0]] {
+        assert!(super::check_external(external.into(), None).is_err(), "{external:?}");
+    }
 }

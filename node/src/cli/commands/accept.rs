@@ -1,0 +1,72 @@
+//! `driftless accept`: stores a joiner's reply, so that the node dials the joiner.
+
+use std::path::Path;
+
+use clap::Args;
+use serde_json::json;
+
+use super::join::read_invitation;
+use crate::daemon::reach::{self, Changes};
+use crate::daemon::saved;
+use crate::error::CommandError;
+use crate::session::node::Reply;
+use crate::store::Folder;
+use crate::terminal::output::Output;
+use crate::terminal::report::short;
+
+/// Connect to a joiner that cannot reach this node, with the reply that its `join` has printed.
+///
+/// Both nodes then dial each other, also after a restart. A reply grants no access: the joiner still needs its invitation.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless accept driftless-reply1-abc...\n  driftless accept reply.txt")]
+pub(crate) struct Options {
+    /// The reply, a file that contains it, or - to read it from standard input.
+    #[arg(required = true)]
+    reply: Vec<String>,
+}
+
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    // A messenger may have broken the line.
+    let reply = read(&options.reply.join(" "))?;
+    let elsewhere = || {
+        CommandError::Failed(format!(
+            "this reply is for a session that is not in {}; use the machine and the --dir that made the invitation",
+            dir.display()
+        ))
+    };
+    let folder = if dir.exists() { Folder::open(dir)? } else { return Err(elsewhere()) };
+    if folder.identity()?.is_some_and(|own| own.key() == reply.key) {
+        return Err(CommandError::Failed(
+            "this is your own reply; send it to the person who invited you".into(),
+        ));
+    }
+    let sessions = folder.sessions()?.into_iter().filter(|session| !saved::has_left(session));
+    let mut ids = sessions.filter_map(|session| Some(session.manifest().ok()?.id()));
+    let session = ids.find(|id| reply.is_for(*id)).ok_or_else(elsewhere)?;
+    reply.store(&folder.session(session))?;
+    let object = json!({ "event": "accepted", "session": short(session), "key": reply.key });
+    output.result(&object, || format!("accepted the reply of {}", reply.key.short()));
+    output.note(&match reach::ask(&folder, Some(short(session)), Changes::default()).await {
+        Ok(verdict) => format!(
+            "this node now keeps dialling the joiner, whose `join` must be running. If they are not connected after two \
+             minutes, they need {}",
+            verdict.relay_step()
+        ),
+        Err(_) => "the joiner is dialled once the session is online again, as after `driftless run`".into(),
+    });
+    Ok(())
+}
+
+fn read(argument: &str) -> Result<Reply, CommandError> {
+    let is_file = argument == "-" || Path::new(argument).exists();
+    let text = if is_file { read_invitation(argument)? } else { argument.to_owned() };
+    Reply::from_text(&text).ok_or_else(|| {
+        CommandError::Failed(match text.contains(Reply::PREFIX) {
+            true => "the reply is damaged: check that it was copied whole".into(),
+            false => format!(
+                "this is neither a reply, which starts with `{}`, nor a file that contains one",
+                Reply::PREFIX
+            ),
+        })
+    })
+}

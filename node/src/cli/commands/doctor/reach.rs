@@ -1,0 +1,49 @@
+//! Who can reach this machine's node.
+
+use super::{Finding, Verdict};
+use crate::control::Proxy;
+use crate::daemon::reach::{self, Changes};
+use crate::daemon::settings::Config;
+use crate::error::CommandError;
+use crate::session::node::{Node, NodeOptions};
+use crate::store::Folder;
+
+pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>) -> Finding {
+    let (verdict, condition) = match folder.lock() {
+        Ok(_lock) => (of_stand_in(folder, config, proxy).await, "once a session runs, "),
+        Err(_) => (reach::ask(folder, None, Changes::default()).await, ""),
+    };
+    match verdict {
+        Ok(verdict) => {
+            let is_reached = verdict.exposure.is_open() || verdict.exposure.has_relay();
+            (
+                if is_reached { Verdict::Ok } else { Verdict::Warning },
+                format!("{condition}{}", verdict.text()),
+            )
+        }
+        Err(error) => (Verdict::Unknown, error.to_string()),
+    }
+}
+
+/// Briefly runs a node with the folder's port and settings, but with a throwaway key and no session.
+async fn of_stand_in(
+    folder: &Folder,
+    config: &Config,
+    proxy: Option<Proxy>,
+) -> Result<reach::Verdict, CommandError> {
+    let stun = reach::stun_server(config, proxy.is_some())?;
+    let dir = tempfile::tempdir_in(folder.path()).map_err(crate::files::failed(folder.path()))?;
+    if let Some(port) = folder.port()? {
+        Folder::create(dir.path())?.keep_port(port)?;
+    }
+    let has_proxy = proxy.is_some();
+    let node =
+        Node::start_behind(NodeOptions { dir: dir.path().into(), ..config.node.clone() }, proxy).await?;
+    if let Some(when) = reach::when_to_ask_router(folder, config) {
+        node.ask_router_when(when).await;
+    }
+    node.enter(config.bootstrap.clone()).await;
+    let exposure = node.exposure(stun).await;
+    node.shutdown().await;
+    Ok(reach::Verdict::new(exposure, folder, config, has_proxy))
+}

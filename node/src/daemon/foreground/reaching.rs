@@ -1,0 +1,105 @@
+//! Makes the node reachable, and says who can reach it.
+
+use driftless_protocol::Hash;
+use libp2p::Multiaddr;
+use serde_json::json;
+
+use super::Foreground;
+use crate::daemon::local_socket::Request;
+use crate::daemon::reach::{self, Changes, Verdict};
+use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::error::CommandError;
+use crate::session::node::RouterAnswer;
+use crate::terminal::report::short;
+
+#[derive(Debug, Default)]
+pub(crate) struct Reaching {
+    /// Whether to print the verdict even if no port is opened.
+    pub is_due: bool,
+    /// The router's answer when that was last looked at.
+    known: RouterAnswer,
+}
+
+impl Foreground {
+    /// Asks the router to open the ports, or closes them if they would publish a session. Call it before a session is served.
+    pub(super) async fn update_port_mappings(&mut self) {
+        if let Some(when) = reach::when_to_ask_router(self.node.folder(), &self.config) {
+            self.node.ask_router_when(when).await;
+            // The port may be open again by the next report, with other sessions behind it.
+            self.reaching.is_due |= self.reaching.known.is_open() && !self.node.router_answer().is_open();
+        }
+    }
+
+    /// The verdict for a new session, which the caller prints. Its invitation has the public address after this.
+    pub(crate) async fn first_verdict(&mut self) -> Verdict {
+        let verdict = self.verdict(None).await;
+        self.reaching.known = verdict.exposure.router;
+        verdict
+    }
+
+    fn verdict(&self, about: Option<Hash>) -> impl Future<Output = Verdict> + use<> {
+        let (node, config) = (self.node.clone(), self.config.clone());
+        let (live, has_proxy) = (self.live(), self.proxy.is_some());
+        // The node's start has checked the setting.
+        let stun = reach::stun_server(&config, has_proxy).ok().flatten();
+        let session = about.or(live.first().copied()).filter(|_| live.len() > 1).map(short);
+        async move {
+            Verdict { session, ..Verdict::new(node.exposure(stun).await, node.folder(), &config, has_proxy) }
+        }
+    }
+
+    /// Prints the verdict if it is due, or if a port has been opened or lost.
+    pub(super) fn report_reach(&mut self) {
+        let answer = self.node.router_answer();
+        let is_idle = self.sessions.values().all(|hosted| hosted.running.is_none());
+        if answer == RouterAnswer::Pending || is_idle || self.stopping {
+            return;
+        }
+        let before = std::mem::replace(&mut self.reaching.known, answer);
+        if std::mem::take(&mut self.reaching.is_due)
+            || answer != before && (answer.is_open() || before.is_open())
+        {
+            let (verdict, output) = (self.verdict(None), self.output);
+            tokio::spawn(async move { verdict.await.say(output) });
+        }
+    }
+
+    /// Answers [`reach::ask`].
+    pub(super) async fn serve_reach(&mut self, changes: Changes, request: Request) {
+        if self.offline_since.is_some() {
+            return request.answer(Err("the node is offline; `driftless status` says why".into()));
+        }
+        let about = match self.choose(request.question.session.as_deref()) {
+            Ok(chosen) => self.live().into_iter().find(|session| chosen.contains(session)),
+            Err(reason) => return request.answer(Err(reason)),
+        };
+        let bootstrap = match self.change_network(changes) {
+            Ok(bootstrap) => bootstrap,
+            Err(error) => return request.answer(Err(error.to_string())),
+        };
+        self.update_port_mappings().await;
+        let (node, verdict) = (self.node.clone(), self.verdict(about));
+        tokio::spawn(async move {
+            node.enter(bootstrap).await;
+            request.answer(Ok(vec![json!(verdict.await)]));
+        });
+    }
+
+    /// Applies and stores the changes. Returns the bootstrap nodes that they name.
+    fn change_network(&mut self, changes: Changes) -> Result<Vec<Vec<Multiaddr>>, CommandError> {
+        let Changes { stun, bootstrap, publish } = changes;
+        publish.then(|| reach::publish_all(self.node.folder())).transpose()?;
+        let settings = Settings { bootstrap, ..Settings::default() };
+        let typed = SettingsWithProxy { settings, stun, ..SettingsWithProxy::default() };
+        if typed == SettingsWithProxy::default() {
+            return Ok(Vec::new());
+        }
+        let (config, _) = typed.resolve(self.config.node.dir.clone())?;
+        typed.remember_network(self.node.folder())?;
+        if typed.settings.bootstrap.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.config.bootstrap.clone_from(&config.bootstrap);
+        Ok(config.bootstrap)
+    }
+}
