@@ -70,6 +70,11 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// A failure that the command has explained already. It has no message, and only sets the exit code.
+    pub(crate) fn reported() -> CommandError {
+        CommandError::Failed(String::new())
+    }
+
     /// The exit code: 2 for invalid usage, otherwise 1.
     pub(crate) fn code(&self) -> ExitCode {
         match self {

@@ -222,6 +222,8 @@ class Member:
             )
         else:
             self.node.stop()
+            if self.is_complete:
+                self.node.show_summary()
 
     def load_certified(self, is_final: bool) -> str:
         """Replaces the model's tensors by the latest certified ones. Returns their state's digest.

@@ -101,6 +101,14 @@ class Node:
                     else:
                         logger.warning("%s", text.rstrip())
 
+    def show_summary(self) -> None:
+        """Logs the result of a finished session, this peer's share, and the commands that use the model."""
+        # Without a node, `status` prints this to standard error and exits with 1.
+        status = [program(), f"--dir={self.folder}", "status", "--", self.session]
+        done = subprocess.run(status, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace")
+        if not done.stderr.startswith("error: "):
+            logger.warning("%s", (done.stdout + done.stderr).rstrip())
+
     def note_progress(self) -> None:
         self._explained = (time.monotonic(), None)
 

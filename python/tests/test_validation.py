@@ -1,6 +1,9 @@
 """Scripts borrow the certified weights, and report their metrics."""
 
 import json
+import re
+import shlex
+import subprocess
 
 import pytest
 import torch
@@ -28,7 +31,7 @@ def exported(folder, *words):
     return load_file(folder / "model/model.safetensors")
 
 
-def test_the_creator_stops_two_peers_early_on_the_metric_of_their_shared_model(folders, tmp_path):
+def test_the_creator_stops_two_peers_early_on_the_metric_of_their_shared_model(folders, tmp_path, caplog):
     (model, optimizer), other, losses = linear(), linear(), []
     peer = create(folders[0], model, optimizer, epochs=100_000, start_with=2, tensorboard=tmp_path / "runs")
     joiner = driftless.join(peer.invitation, *other, dir=folders[1])
@@ -50,6 +53,9 @@ def test_the_creator_stops_two_peers_early_on_the_metric_of_their_shared_model(f
     reader = EventAccumulator(str(run)).Reload()
     assert [scalar.value for scalar in reader.Scalars("loss/validation")] == pytest.approx(losses)
     assert reader.Scalars("accuracy/validation")[0].value == 0.5
+    suggested = re.findall("^  (driftless .*)", caplog.text, re.MULTILINE)
+    assert len(suggested) == caplog.text.count("my share") == 2
+    subprocess.run(shlex.split(suggested[0]), cwd=tmp_path, check=True)
 
 
 def test_the_block_has_the_certified_weights_and_the_own_ones_come_back(folders):

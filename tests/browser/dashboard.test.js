@@ -13,7 +13,7 @@ import { after, before, test } from "node:test";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
-const MARKUP = "<img src=x onerror=alert(1)>";
+const MARKUP = "</script><img src=x onerror=a()>";
 const folder = mkdtempSync(join(tmpdir(), "driftless-"));
 const nodes = [];
 let browser, addresses;
@@ -63,18 +63,18 @@ async function withPage(options, use) {
   assert.deepEqual(problems, []);
 }
 
+async function checkLayout(page, name) {
+  assert.equal(await page.locator("img").count(), 0);
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => axe.run());
+  assert.deepEqual(violations.map(({ id, nodes }) => [id, nodes[0].html]), []);
+  if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}.png`), fullPage: true });
+}
+
 for (const [width, colorScheme] of [[360, "light"], [360, "dark"], [1200, "light"], [1200, "dark"]]) {
   test(`it fits ${width} pixels and is accessible in ${colorScheme} mode`, () =>
-    withPage({ viewport: { width, height: 800 }, colorScheme }, async (page) => {
-      assert.equal(await page.locator("img").count(), 0);
-      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
-      await page.evaluate(axe.source);
-      const { violations } = await page.evaluate(() => axe.run());
-      assert.deepEqual(violations.map(({ id, nodes }) => [id, nodes[0].html]), []);
-      if (process.env.SCREENSHOTS) {
-        await page.screenshot({ path: join(process.env.SCREENSHOTS, `${width}-${colorScheme}.png`), fullPage: true });
-      }
-    }));
+    withPage({ viewport: { width, height: 800 }, colorScheme }, (page) => checkLayout(page, `${width}-${colorScheme}`)));
 }
 
 test("the keyboard pauses, sets limits and lets the model write", () =>
@@ -117,4 +117,35 @@ test("promtool accepts the metrics", async () => {
   const input = await (await fetch(addresses.metrics)).text();
   assert.match(input, /driftless_session_members\{.*\} 2/);
   execFileSync("promtool", ["check", "metrics"], { input });
+});
+
+// This ends the session, so it comes last.
+test("a volunteer sees the finished run in an open tab, and again without a node", async () => {
+  const [page, errors] = [await browser.newPage(), []];
+  page.setDefaultTimeout(120_000);
+  page.on("pageerror", (error) => errors.push(error.message));
+  await Promise.all([page.waitForResponse(/last$/), page.goto(run("b", "dashboard").url)]);
+  // A tab in the background does not poll.
+  await page.evaluate(() => Object.defineProperty(document, "hidden", { value: true, configurable: true }));
+  const exit = once(nodes[1], "exit");
+  run("a", "change", "--end", `${run("a", "status").tokens + 8000}`);
+  assert.deepEqual(await exit, [0, null]);
+  await page.evaluate(() => delete document.hidden);
+  // The second poll begins after the page has dealt with the first.
+  for (const _ of [1, 2]) await page.waitForEvent("requestfailed");
+
+  const checkFinished = async (name) => {
+    await page.getByText("complete", { exact: true }).waitFor();
+    const text = await page.locator("main").innerText();
+    assert.match(text, /Validation loss\s+\d\.\d{3}\s+My part\s+[1-9][^]*driftless export plays[^]*Loss in nats/);
+    assert.doesNotMatch(text, /does not answer|has stopped|connected|only voter|Pause|Time left/);
+    assert.ok(text.includes(MARKUP));
+    await checkLayout(page, name);
+    return text;
+  };
+  const open = await checkFinished("finished");
+  await page.setViewportSize({ width: 360, height: 800 });
+  await page.goto(execFileSync("driftless", ["--dir", join(folder, "b"), "dashboard"], { stdio: "pipe" }).toString());
+  assert.equal(await checkFinished("stored"), open);
+  assert.deepEqual(errors, []);
 });

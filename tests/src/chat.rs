@@ -7,6 +7,7 @@ use driftless_tests::peers::program::{Running, path, run, text};
 use serde_json::{Value, json};
 
 use crate::adapters::{chats, write_model};
+use crate::terminal::run_suggested;
 
 /// The token `<|end|>` of [`write_model`].
 const END: u32 = 62;
@@ -31,6 +32,7 @@ fn a_base_model_learns_to_end_its_answers() {
     let mut creator =
         Running::start(flags.split(' ').chain(["--from", &from, "--data", &data, "--dir", &dir]));
     assert_eq!(creator.wait(), Some(0));
+    assert_eq!(run_suggested(&run(["status", "--dir", &dir]).stderr, folder.path()), ["chat", "export"]);
     let json = |words: &[&str]| run([words, &["--json", "--dir", &dir]].concat()).object();
 
     fs::write(at("reversed.jsonl"), chats(200).lines().rev().collect::<Vec<_>>().join("\n")).unwrap();

@@ -1,11 +1,24 @@
 //! Terminal behaviour: units, lost output, SIGHUP, and suggested commands that can be pasted.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use driftless_tests::peers::program::{LONG_RUN, Outcome, Running, path, run, text};
 
 const DEMO: [&str; 6] = ["--json", "demo", "--peers", "1", "--model", "mlp:64-32-10"];
+
+/// Runs the commands at the end of a summary in `folder`, and returns their names.
+#[track_caller]
+pub(crate) fn run_suggested(summary: &str, folder: &Path) -> Vec<String> {
+    let (_, commands) = summary.rsplit_once("Use the model with:").unwrap_or_else(|| panic!("{summary}"));
+    let run_one = |command: &str| {
+        let mut words = shlex::split(command).unwrap();
+        Outcome::of(Command::new(path()).args(&words).current_dir(folder)).done();
+        words.remove(0)
+    };
+    commands.lines().filter_map(|line| line.strip_prefix("  driftless ")).map(run_one).collect()
+}
 
 #[test]
 fn other_spellings_of_the_same_numbers_give_the_same_plan() {

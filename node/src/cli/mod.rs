@@ -112,7 +112,9 @@ async fn execute(line: CommandLine) -> ExitCode {
         Err(error) => {
             let text = error.to_string();
             output.object(&Line::new(Report::Error { text: text.clone() }));
-            output.note(&format!("error: {text}"));
+            if !text.is_empty() {
+                output.note(&format!("error: {text}"));
+            }
             streams::drain(signals::stop_is_overdue()).await;
             error.code()
         }

@@ -13,6 +13,7 @@ use driftless_protocol::planner::Circumstances;
 
 use super::config::NewSession;
 use super::listing::list_file;
+use super::outlook::Outlook;
 use crate::engine::parameters;
 use crate::session::node::SessionFiles;
 
@@ -25,6 +26,7 @@ pub(super) struct Draft {
     pub around: Option<Circumstances>,
     /// The bytes of memory for a table, which the planner does not know of.
     pub dataset_memory: u64,
+    pub outlook: Outlook,
     files: SessionFiles,
     /// A state with the initial parameters, unless they follow from the seed.
     imported: Option<State>,
@@ -54,7 +56,15 @@ impl Draft {
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, has_default_end: false, around: None, dataset_memory: 0, files, imported })
+        Ok(Draft {
+            manifest,
+            has_default_end: false,
+            around: None,
+            dataset_memory: 0,
+            outlook: Outlook::default(),
+            files,
+            imported,
+        })
     }
 
     /// Adds a whole pretrained model, once the fragments are final.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use driftless_presets::settings::{ExpectedPeers, Settings, decide, default_tokens};
+use driftless_presets::settings::{Settings, decide, default_tokens};
 use driftless_protocol::agreed::manifest::{Admission, Data, DataFile, Manifest};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::planner::{Circumstances, Line, ON_A_LINE, plan};
@@ -23,6 +23,7 @@ const LOW_WORTH: f64 = 0.4;
 const MANY_PASSES: f64 = 16.0;
 /// A smaller factor than this is not worth a change of plan.
 const CLEAR_GAIN: f64 = 1.15;
+const ONE_MACHINE: &str = ". One machine is the better choice for this job";
 
 /// The valid preset with these `overrides` for the request's model, or for the `tuned` one.
 pub(crate) fn draft(
@@ -65,17 +66,27 @@ pub(crate) fn settings(
     ))
 }
 
-/// Says what share of the expected peers' compute will be counted, and warns if it is low. `around` is that of the [`Settings`], if
-/// the session has them.
-pub(crate) fn report_share(
+/// The same session, with the estimates for [`Request::likely_peers`].
+pub(super) fn for_likely_peers(mut settings: Settings, request: &Request) -> Settings {
+    if request.likely_peers() != request.peers {
+        let estimate = settings.estimate(&request.likely_peers());
+        (settings.around, settings.worth) = (estimate.around, settings.worth.and(Some(estimate.worth)));
+    }
+    settings
+}
+
+/// Returns a note on the share of the peers' compute that will be counted, and warns if it is low. `around` is that of the
+/// [`Settings`], if the session has them.
+pub(crate) fn check_share(
     manifest: &Manifest,
-    peers: &ExpectedPeers,
+    request: &Request,
     around: Option<Circumstances>,
     output: Output,
-) {
+) -> Option<String> {
+    let (peers, is_given) = (request.likely_peers(), request.peers.is_given());
     let is_shared_text = manifest.model.is_of_texts() && !manifest.data.is_private();
-    if !(peers.is_given() || is_shared_text) || manifest.method.is_asynchronous() {
-        return;
+    if !(is_given || is_shared_text) || manifest.method.is_asynchronous() {
+        return None;
     }
     let (around, contributors) = (around.unwrap_or_else(|| peers.circumstances(manifest)), peers.count());
     let (plan, Line { up, down }) = (plan(manifest, &around), around.lines.contributor);
@@ -87,7 +98,7 @@ pub(crate) fn report_share(
     let spread = peers
         .spread
         .map_or(String::new(), |factor| format!(" on average (a quarter of them {factor} times as fast)"));
-    output.note(&format!(
+    let note = format!(
         "plan: with {contributors} peers at {up} up, {down} down{voters} and {}{:.2} steps per second{spread}, about {:.0}% of their compute \
          is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot, {} voters){}",
         if peers.has_speed() { "" } else { "an assumed " },
@@ -100,17 +111,19 @@ pub(crate) fn report_share(
         manifest.max_contributors,
         around.peers.voters,
         match manifest.features().planned_link {
-            Some(_) if peers.peer_up.is_none() => ". Rounds are paced for these links; give others with --peer-up and --peer-down",
+            Some(_) if peers.peer_up.is_none() =>
+                ". Rounds are paced for these links; give others with --peer-up and --peer-down",
             _ => "",
         },
-    ));
-    if share < LOW_SHARE && peers.is_given() {
+    );
+    if share < LOW_SHARE && is_given {
         output.note(&format!(
             "warning: these {contributors} peers would do the work of {:.1}. Faster links (--peer-up, --voter-down), a \
              larger --batch, a longer --period or a smaller model would help; `driftless plan` compares the methods",
             share * f64::from(contributors)
         ));
     }
+    Some(note)
 }
 
 fn fibre() -> Rate {
@@ -139,7 +152,7 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
         worth.machines,
         around.steps_per_second * f64::from(batch) * f64::from(manifest.model.context()),
         worth.rounds,
-        settings.estimate(&request.peers).plan.steps,
+        settings.estimate(&request.likely_peers()).plan.steps,
     );
     if u32::from(manifest.max_contributors) < peers {
         text += &format!(
@@ -158,14 +171,35 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
         useful_peers
             .map(|peers| format!(". A budget of {} tokens can use about {peers} peers", around.tokens)),
     );
-    if peers > 1 && worth.machines < LOW_WORTH * f64::from(peers) {
+    Some(text + &advice(settings, request))
+}
+
+/// The figure and the advice of [`worth`] alone, if several peers are expected.
+pub(super) fn brief_worth(settings: &Settings, request: &Request) -> Option<String> {
+    let (peers, worth) = (settings.around.peers.contributors, settings.worth?);
+    let basis = if worth.is_extrapolated { " (extrapolated)" } else { "" };
+    (peers > 1).then(|| {
+        format!(
+            "{peers} peers are worth about {:.1} machines{basis}{}",
+            worth.machines,
+            advice(settings, request)
+        )
+    })
+}
+
+/// What would be better than this session, as sentences that each follow a full stop.
+fn advice(settings: &Settings, request: &Request) -> String {
+    let (peers, mut text) = (settings.around.peers.contributors, String::new());
+    if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < LOW_WORTH * f64::from(peers)) {
         text += ". That is little for so many peers, because they exchange too rarely for a run of this length. More data and \
                  --tokens, or faster links, would give them more rounds";
     }
     if peers > 1 && matches!(request.source, Source::Pretrained(_)) {
         text += &fine_tuning_advice(settings, request).unwrap_or_default();
+    } else if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < 1.0) {
+        text += ONE_MACHINE;
     }
-    Some(text)
+    text
 }
 
 /// The download of a pretrained model from the creator, who trains alone until the others have it.
@@ -207,13 +241,13 @@ fn fine_tuning_advice(settings: &Settings, request: &Request) -> Option<String> 
         );
     }
     if download.worth < CLEAR_GAIN {
-        text += ". One machine is the better choice for this job";
+        text += ONE_MACHINE;
     }
     let whole = shape_of(&settings.manifest.model).language().filter(|shape| shape.adapters.is_none());
     let adapted = whole.and_then(|shape| {
         let overrides = Overrides { budget_tokens: Some(settings.around.tokens), ..request.overrides };
         let tuned = FineTuning { shape, quantization: None }.with_adapters();
-        Download::of(&self::settings(request, Some(tuned), overrides).ok()?)
+        Download::of(&for_likely_peers(self::settings(request, Some(tuned), overrides).ok()?, request))
     });
     if let Some(Download { worth, .. }) =
         adapted.filter(|other| other.worth > CLEAR_GAIN * download.worth.max(1.0))
@@ -225,26 +259,31 @@ fn fine_tuning_advice(settings: &Settings, request: &Request) -> Option<String> 
     Some(text)
 }
 
-/// Says how a run from scratch relates to its model and to its dataset of `epoch` tokens.
-pub(super) fn length(manifest: &Manifest, epoch: u64) -> String {
+/// Returns a note on how a run from scratch relates to its model and to its dataset of `epoch` tokens. If the run is too long,
+/// it prints a warning instead.
+pub(super) fn check_length(manifest: &Manifest, epoch: u64, output: Output) -> Option<String> {
     let (tokens, parameters) =
         (manifest.stop_at.unwrap_or(manifest.training.budget_tokens), manifest.model.parameters());
     let (passes, wanted) = (tokens as f64 / epoch as f64, default_tokens(&manifest.model, None));
-    let (kind, advice) = match passes {
+    let length = format!(
+        "the run has {tokens} tokens, which is {:.2} for each of the model's {parameters} parameters, and {passes:.3} passes \
+         over the dataset",
+        tokens as f64 / parameters as f64
+    );
+    let advice = match passes {
         MANY_PASSES.. => {
-            ("warning", ". The model will memorize its text: give it more data, or fewer --tokens")
+            output.note(&format!(
+                "warning: {length}. The model will memorize its text: give it more data, or fewer --tokens"
+            ));
+            return None;
         }
         ..0.5 if tokens >= wanted => {
-            ("note", ". A larger --model could use more of the data, and --epochs 1 uses all of it")
+            ". A larger --model could use more of the data, and --epochs 1 uses all of it"
         }
         _ if 10 * default_tokens(&manifest.model, Some(epoch)) < wanted => {
-            ("note", ". This model could use far more data")
+            ". This model could use far more data"
         }
-        _ => ("note", ""),
+        _ => "",
     };
-    format!(
-        "{kind}: the run has {tokens} tokens, which is {:.2} for each of the model's {parameters} parameters, and {passes:.3} passes \
-         over the dataset{advice}",
-        tokens as f64 / parameters as f64
-    )
+    Some(format!("note: {length}{advice}"))
 }

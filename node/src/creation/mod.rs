@@ -21,6 +21,7 @@ pub(crate) mod fine_tuning;
 pub(crate) mod forecast;
 pub(crate) mod hub;
 mod listing;
+pub(crate) mod outlook;
 pub(crate) mod private_texts;
 pub(crate) mod request;
 pub(crate) mod source;

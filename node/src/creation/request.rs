@@ -16,6 +16,8 @@ use driftless_protocol::planner::Circumstances;
 use driftless_protocol::{Hash, PeerKey};
 
 use super::config::{NewSession, Overrides, SessionConfig, TermsError, random_seed};
+use super::disclosure::restrict_readers;
+use super::outlook::Outlook;
 use super::source::{Source, model};
 use crate::error::CommandError;
 use crate::privacy::Budget;
@@ -68,6 +70,7 @@ pub(crate) struct Created {
     pub around: Option<Circumstances>,
     /// The bytes of memory for a new table, which the planner does not know of.
     pub dataset_memory: u64,
+    pub outlook: Outlook,
 }
 
 /// Which peers vote.
@@ -151,15 +154,19 @@ impl Request {
         }
         if draft.manifest.features().extensions {
             draft.manifest.set_owner(Some(creator.signer.key()));
+            let is_restricted = draft.manifest.extensions().invited_readers || self.restricts_readers();
+            restrict_readers(&mut draft.manifest, is_restricted);
             let mut extensions = draft.manifest.extensions();
             extensions.recovery = self.has_recovery();
             extensions.seats = self.seats.or(extensions.seats);
             if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
                 extensions.hub_datasets = Some(self.hub_datasets.clone());
             }
-            if self.seed.is_some() {
-                extensions.repeatable = true;
-                // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session.
+            extensions.repeatable |= self.seed.is_some();
+            // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session. And
+            // any peer with a copy of the manifest file could read the session.
+            if self.seed.is_some() || extensions.invited_readers && matches!(self.source, Source::Manifest(_))
+            {
                 extensions.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
             }
             draft.manifest.set_extensions(extensions);
@@ -168,9 +175,18 @@ impl Request {
             has_default_end: draft.has_default_end,
             around: draft.around,
             dataset_memory: draft.dataset_memory,
+            outlook: std::mem::take(&mut draft.outlook),
             session: draft.sign(creator.signer)?,
             budget,
         })
+    }
+
+    /// The peers that the creator is given estimates for: unless their number is given, those that the session waits for. The
+    /// settings do not depend on this, since more may come.
+    pub(crate) fn likely_peers(&self) -> ExpectedPeers {
+        let mut peers = self.peers;
+        peers.count = peers.count.or(self.sites.minimum.filter(|members| *members > 1).map(u32::from));
+        peers
     }
 
     /// Whether the session ends with its schedule, unless it has an end already. Older rules keep the default of their release.
@@ -187,6 +203,15 @@ impl Request {
     /// Whether a session with an owner gets the extension `recovery`.
     pub(super) fn has_recovery(&self) -> bool {
         !self.declines_recovery && !matches!(&self.source, Source::Manifest(file) if file.declines_recovery())
+    }
+
+    /// Whether the session gets the extension `invited_readers` unasked. A manifest file that names its rules may be meant for
+    /// members with an earlier release.
+    fn restricts_readers(&self) -> bool {
+        let Source::Manifest(file) = &self.source else { return true };
+        self.has_recovery()
+            && !file.has("rules")
+            && !file.extension_names().contains(&"invited_readers".into())
     }
 
     fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {

@@ -1,13 +1,17 @@
 //! Sites of very different sizes and speeds.
 
 use super::{Site, await_phrase, labs};
+use crate::terminal::run_suggested;
 
 /// The slow site's rounds take 2.4 s, and the creator's a few milliseconds.
 #[test]
 fn a_slow_site_is_in_every_round_with_the_weight_of_its_rows() {
     let (small, large) = (Site::with(&labs(0..40, 1, false)), Site::with(&labs(40..2040, 1, false)));
     let (_creator, invitation) = small.create("--method muloco --period 12 --min-sites 2 --stop-at 576");
-    large.run(&format!("join {invitation} --data TABLE --least-step 200000")).done();
+    let end = large.run(&format!("join {invitation} --data TABLE --least-step 200000")).done();
+    // It has 2000 of the 2040 rows, and half of the tokens.
+    assert!(end.contains("(you) 98%") && end.contains("AUC"), "{end}");
+    assert_eq!(run_suggested(&end, large.folder.path()), ["eval", "predict", "export"]);
     let rounds = large.rounds();
     assert_eq!(rounds.len(), 3);
     for counted in rounds {
@@ -39,7 +43,8 @@ fn the_memory_estimate_counts_the_table() {
     let [few, many] = [2500, 22_500].map(|rows| {
         let row = |at: u32| format!("ward {},{at}.5,{}\n", at % 250, at % 7 % 2);
         let site = Site::with(&("unit,level,outcome\n".to_owned() + &(0..rows).map(row).collect::<String>()));
-        let said = site.run("new ward --data TABLE --private --model linear --stop-at 1").stderr;
+        site.run("new ward --data TABLE --private --model linear --stop-at 1").done();
+        let said = site.run("plan ward").done();
         said.split_once(" MB of memory").unwrap().0.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     });
     assert!((39.0..43.0).contains(&(many - few)), "{few} {many}");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use driftless_tests::peers::program::{Running, run, text};
+use driftless_tests::peers::program::{Running, eventually, run, text};
 use serde_json::Value;
 
 use super::{Site, accuracy, await_phrase, labs};
@@ -30,6 +30,8 @@ fn training_stops_by_itself_and_begins_again_for_a_late_site() {
     await_convergence(&mut third);
     assert!(tokens(&creator) >= first + 8000);
     assert!(second.run("members ward").done().contains("balanced accuracy"));
+    let status = || Some(second.run("status").done()).filter(|text| text.contains("state    finished"));
+    assert!(eventually("the summary", status).contains("AUC"));
     second.run("resume ward").done();
     creator.until("another round", |line| line["counted"] == 3);
 

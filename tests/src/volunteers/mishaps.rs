@@ -52,6 +52,12 @@ fn a_wrecked_model_is_rolled_back_and_ends_like_an_undisturbed_one() {
     let changes = creator.objects("change --rollback best");
     assert_eq!((&changes[0]["height"], &changes[1]["value"]), (&changes[1]["height"], &1_000_000.into()));
     assert_eq!(loss(&creator, ""), best);
+    let rolled_back = number(&changes[0], "height");
+    let summary = eventually("the rollback's summary", || {
+        Some(status(&creator)["summary"].take()).filter(|summary| number(summary, "height") >= rolled_back)
+    });
+    let measured = summary["result"]["height"].as_u64();
+    assert!(measured.is_none_or(|measured| measured >= rolled_back), "{summary}");
     creator.objects("change --resume");
     let last = last_block(&mut first);
     assert_eq!(last_block(&mut second)["digest"], last["digest"]);

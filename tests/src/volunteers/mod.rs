@@ -7,10 +7,12 @@ mod credit;
 mod dashboard;
 mod limits;
 mod mishaps;
+mod network;
 #[cfg(target_os = "linux")]
 mod operations;
 mod organizer;
 mod several_sessions;
+mod summary;
 mod terminal;
 
 use std::path::PathBuf;
@@ -21,6 +23,8 @@ use driftless_tests::peers::program::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::terminal::run_suggested;
 
 /// A user with a training text, and a data folder whose node listens on loopback and has one thread.
 struct User {

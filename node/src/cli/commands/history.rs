@@ -13,6 +13,7 @@ use driftless_protocol::basics::identity::Signed;
 use serde::Serialize;
 
 use super::StateArgument;
+use crate::daemon::summary::Summary;
 use crate::error::CommandError;
 use crate::offline;
 use crate::terminal::output::Output;
@@ -63,6 +64,9 @@ struct Row {
     tokens: Option<u64>,
     /// The spot checks for which a member was banned.
     failed_checks: Vec<FailedCheck>,
+    /// The validation loss after the block, if this peer's summary has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    validation_loss: Option<f64>,
 }
 
 /// A voter's finding against a member.
@@ -118,12 +122,12 @@ pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Res
         let _ = writeln!(out, "{:>7}  {:8}  {:8}  {:>3}  what", "height", "block", "state", "try");
     }
     let range = options.from.unwrap_or(0)..=options.to.unwrap_or(u64::MAX);
-    let mut problems = Vec::new();
+    let (mut problems, summary) = (Vec::new(), Summary::read(&folder));
     follow(&folder, &charter, &mut problems, &mut |followed| {
         if !range.contains(&followed.read.block.block.height) {
             return;
         }
-        let row = row_of(followed, &charter);
+        let row = row_of(followed, &charter, &summary);
         // `Stdout` remembers a failure.
         let _ = match (options.csv, output.is_json()) {
             (true, _) => write_csv(&mut out, &row),
@@ -140,7 +144,7 @@ pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Res
     }
 }
 
-fn row_of(followed: &Followed, charter: &Charter) -> Row {
+fn row_of(followed: &Followed, charter: &Charter, summary: &Summary) -> Row {
     let certified = &followed.read.block;
     let block = &certified.block;
     let parts = followed.plan.iter().flat_map(|plan| plan.aggregations.iter());
@@ -184,6 +188,7 @@ fn row_of(followed: &Followed, charter: &Charter) -> Row {
         left,
         convicted,
         failed_checks: failed_checks(block),
+        validation_loss: summary.validation_losses.get(&block.height).copied(),
         revoked,
         removed,
         members: after.map(|control| control.members.len()),
@@ -296,6 +301,7 @@ fn write_text(out: &mut impl Write, row: &Row, details: bool) -> std::io::Result
             last.reason
         ));
     }
+    what.extend(row.validation_loss.map(|loss| format!("validation loss {loss:.4}")));
     let what = if what.is_empty() { "nothing".into() } else { what.join("; ") };
     let (block, digest) = (&row.block[..8], &row.digest[..8]);
     writeln!(out, "{:>7}  {block}  {digest}  {:>3}  {what}", row.height, row.attempt + 1)?;

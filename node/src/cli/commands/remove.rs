@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::sessions::harm_of_leaving;
+use crate::daemon::dashboard;
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
 use crate::offline;
@@ -62,6 +63,8 @@ pub(crate) async fn run(options: &RemoveArguments, dir: &Path, output: Output) -
         keeps_records || privacy::Ledger::open(&session).map_or(true, |ledger| ledger.is_some()),
     )
     .map_err(|source| CommandError::File { path: session.path().to_owned(), source })?;
+    // The stored dashboard, if there is one, has a copy of the session's summary.
+    let _ = fs::remove_file(folder.path().join(dashboard::PAGE));
     let (left, path) = (folder_size(session.path()), session.path().display());
     let object = serde_json::json!({ "event": "deleted", "session": id, "name": name, "bytes": size.saturating_sub(left) });
     output.result(&object, || match left {

@@ -1,12 +1,9 @@
-//! `status`, `pause`, `resume`, `finish`, `leave` and `reset`: requests to a running node.
+//! `pause`, `resume`, `finish`, `leave` and `reset`: requests to a running node.
 
 use std::path::Path;
-use std::time::Duration;
 
 use clap::Args;
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::block::Change;
-use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::identity::key;
@@ -16,10 +13,9 @@ use crate::daemon::saved::{has_left, mark_left};
 use crate::daemon::standing::{Standing, needs_yes};
 use crate::error::CommandError;
 use crate::offline::{self, Offline};
-use crate::session::wait::Wait;
 use crate::store::{Folder, FolderLock, SessionFolder};
 use crate::terminal::hints::with_dir;
-use crate::terminal::output::{Output, bytes, duration};
+use crate::terminal::output::Output;
 
 /// Selects a running session.
 #[derive(Debug, Clone, Default, Args)]
@@ -80,20 +76,6 @@ pub struct ResetArguments {
     /// but never vote.
     #[arg(long = "voters", alias = "seats", value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
     pub seats: Vec<PeerKey>,
-}
-
-/// Shows the running sessions.
-pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) -> Result<(), CommandError> {
-    let folder = Folder::open(dir)?;
-    let objects = ask_running(&folder, about(Verb::Status, which)).await?;
-    if objects.is_empty() {
-        output
-            .note("the node is running without a session; `driftless join` or `driftless new` gives it one");
-    }
-    for object in &objects {
-        output.result(object, || with_dir(&status_text(object)));
-    }
-    Ok(())
 }
 
 /// A request for the selected session.
@@ -231,88 +213,4 @@ pub(in crate::cli) fn not_running(folder: &Folder) -> CommandError {
         several => format!("`driftless run` resumes its {several} sessions"),
     };
     CommandError::Failed(format!("no node is running in {}: {what}", folder.path().display()))
-}
-
-/// A session's state for `status`, with the reason and advice if it is waiting.
-fn state_lines(object: &Map<String, Value>, role: &str) -> Vec<String> {
-    let wait = object.get("wait").and_then(|wait| Wait::deserialize(wait).ok());
-    let state = text_of(object, "state");
-    match wait.filter(|_| state.starts_with("waiting") || state == "following") {
-        None => vec![format!("  state    {state} ({role})")],
-        Some(wait) => {
-            let lasts = duration(Duration::from_secs(wait.seconds));
-            let first = match wait.matter.only_follows() {
-                true => format!("  state    following: {}", wait.what),
-                false => format!("  state    waiting for {lasts}: {} ({role})", wait.what),
-            };
-            let advice = wait.advice.iter().map(|line| format!("           - {line}"));
-            std::iter::once(first).chain(advice).collect()
-        }
-    }
-}
-
-fn status_text(object: &Map<String, Value>) -> String {
-    let text = |field: &str| text_of(object, field);
-    if !object.contains_key("height") {
-        let wait = object.get("wait").and_then(|wait| Wait::deserialize(wait).ok());
-        let advice: String =
-            wait.iter().flat_map(|wait| &wait.advice).map(|line| format!("\n           - {line}")).collect();
-        return format!("{}  {}\n  state    {}{advice}", text("name"), text("session"), text("state"));
-    }
-    let number = |field: &str| object.get(field).and_then(Value::as_f64).unwrap_or(0.0);
-    let is = |field: &str| object.get(field).and_then(Value::as_bool).unwrap_or(false);
-    let count = |field: &str| bytes(number(field) as u64);
-    let role = match (is("member"), is("voter")) {
-        (true, true) => "member and voter",
-        (true, false) => "member",
-        (false, true) => "voter",
-        (false, false) => "follower",
-    };
-    let goal =
-        object.get("stop_at").and_then(Value::as_u64).map_or(String::new(), |goal| format!(" of {goal}"));
-    // There is no loss before the first step that has a token to learn.
-    let loss = if number("loss") > 0.0 { format!("loss {:.3}, ", number("loss")) } else { String::new() };
-    let left = object.get("seconds_left").and_then(Value::as_u64);
-    let left =
-        left.map(|seconds| format!(", {} left", duration(Duration::from_secs(seconds)))).unwrap_or_default();
-    let digest = text("digest");
-    let mut lines = vec![format!("{}  {}", text("name"), text("session"))];
-    lines.extend(state_lines(object, role));
-    lines.extend([
-        format!("  height   {}, digest {}", text("height"), digest.get(..8).unwrap_or(&digest)),
-        format!("  tokens   {}{goal}{left}", text("tokens")),
-        format!("  my share {:.1}%, {} tokens", 100.0 * number("own_share"), number("own_tokens")),
-        format!("  members  {}, {} connected", text("members"), text("connected")),
-        format!(
-            "  training step {}, {loss}{:.1} steps/s, {:.0} tokens/s",
-            text("step"),
-            number("steps_per_second"),
-            number("tokens_per_second")
-        ),
-        format!("  traffic  {} sent, {} received", count("bytes_sent"), count("bytes_received")),
-    ]);
-    let validation = object.get("validation_loss").and_then(Value::as_f64);
-    lines.extend(validation.map(|loss| format!("  model    validation loss {loss:.3}")));
-    let heights =
-        object.get("kept_heights").and_then(Value::as_array).into_iter().flatten().map(Value::to_string);
-    let best = object.get("best_height").and_then(Value::as_u64).map(|height| format!("{height} (best)"));
-    let kept: Vec<String> = heights.chain(best).collect();
-    lines.extend((!kept.is_empty()).then(|| format!("  kept     the states of heights {}", kept.join(", "))));
-    let pending = object.get("pending_changes").and_then(|changes| Vec::<Change>::deserialize(changes).ok());
-    lines.extend(pending.iter().flatten().map(|change| format!("  pending  {change}")));
-    let labels = [
-        ("depends_on", "voters"),
-        ("voters_warning", "voters"),
-        ("disk", "disk"),
-        ("barred", "barred"),
-        ("warning", "warning"),
-        ("validation_warning", "warning"),
-        ("sites_warning", "warning"),
-    ];
-    for (field, label) in labels {
-        if object.get(field).is_some_and(Value::is_string) {
-            lines.push(format!("  {label:<8} {}", text(field)));
-        }
-    }
-    lines.join("\n")
 }

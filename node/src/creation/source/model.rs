@@ -10,6 +10,7 @@ use super::pretrained::{Pretrained, Weights};
 use super::texts::{self, TextOptions};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
+use crate::creation::outlook::Outlook;
 use crate::creation::request::{Creator, Request};
 use crate::creation::{forecast, step_size, tuning};
 use crate::error::CommandError;
@@ -112,8 +113,14 @@ fn draft(
         config.preset.training.budget_tokens = default_tokens(&config.preset.model, Some(tokens));
     }
     let epochs = request.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
+    let mut outlook = Outlook::default();
     if let Some(passes) = epochs.or((is_tuned && is_open_ended).then_some(tuning::EPOCHS)) {
-        plan_epochs(&mut config, tokens, passes, epochs.is_some() && !request.is_forever, output);
+        outlook.details.push(plan_epochs(
+            &mut config,
+            tokens,
+            passes,
+            epochs.is_some() && !request.is_forever,
+        ));
     }
     let has_default_end = config.stop_at.is_none() && request.ends_by_default();
     if has_default_end {
@@ -123,13 +130,15 @@ fn draft(
     let mut draft = config.draft(data, files, seed)?;
     draft.manifest.check().map_err(TermsError::from)?;
     if is_new_on_shared_text {
-        output.note(&forecast::length(&draft.manifest, tokens));
+        outlook.details.extend(forecast::check_length(&draft.manifest, tokens, output));
     }
     let settings = settings::decide(draft.manifest, &request.requested());
     let useful_peers = request.peers.is_given().then(|| settings.useful_peers()).flatten();
-    if let Some(text) = forecast::worth(&settings, request, useful_peers) {
-        output.note(&format!("plan: {text}"));
-    }
+    let settings = forecast::for_likely_peers(settings, request);
+    outlook
+        .details
+        .extend(forecast::worth(&settings, request, useful_peers).map(|text| format!("plan: {text}")));
+    outlook.worth = forecast::brief_worth(&settings, request);
     draft.manifest = settings.manifest;
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;
@@ -143,7 +152,7 @@ fn draft(
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }
-    (draft.has_default_end, draft.around) = (has_default_end, Some(settings.around));
+    (draft.has_default_end, draft.around, draft.outlook) = (has_default_end, Some(settings.around), outlook);
     Ok(draft)
 }
 
@@ -192,12 +201,13 @@ fn list(
     })
 }
 
-/// Makes the learning rate schedule last for `epochs` of `tokens` each, and the session too if it `ends` with it.
-fn plan_epochs(config: &mut SessionConfig, tokens: u64, epochs: u32, ends: bool, output: Output) {
+/// Makes the learning rate schedule last for `epochs` of `tokens` each, and the session too if it `ends` with it. Returns a note
+/// that says so.
+fn plan_epochs(config: &mut SessionConfig, tokens: u64, epochs: u32, ends: bool) -> String {
     let all = tokens.saturating_mul(epochs.into());
     config.preset.training.budget_tokens = all;
     config.stop_at = ends.then_some(all);
     let what = if ends { "the session ends" } else { "the learning rate reaches its minimum" };
     let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
-    output.note(&format!("note: {what} after {all} tokens ({passes})"));
+    format!("note: {what} after {all} tokens ({passes})")
 }

@@ -134,10 +134,17 @@ impl Parent {
             signer,
         )?;
         warn_of_budget(session.manifest.manifest(), output);
-        Ok(Created { session, budget: request.privacy, has_default_end, around: None, dataset_memory: 0 })
+        Ok(Created {
+            session,
+            budget: request.privacy,
+            has_default_end,
+            around: None,
+            dataset_memory: 0,
+            outlook: Default::default(),
+        })
     }
 
-    /// The successor's voters, unless others are given. Elections would open a closed session's dataset to everybody.
+    /// The successor's voters, unless others are given. With elections, a session on a shared dataset is not closed.
     fn voters(&self, output: Output) -> Voters {
         match self.manifest.committee {
             Committee::Elected { .. } => Voters::Elected,

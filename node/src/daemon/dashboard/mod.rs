@@ -5,27 +5,35 @@
 //! other sites.
 
 mod api;
+mod farewell;
 mod metrics;
+mod stored;
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::daemon::local_socket::Request;
 use crate::error::CommandError;
 use crate::store::Folder;
+use farewell::Farewell;
 
+pub(crate) use stored::{PAGE, write_page};
+
+/// How long a node that exits waits for open pages to take its last overview.
+const LAST_ANSWER: Duration = Duration::from_secs(2);
 const FILE: &str = "dashboard.json";
 const POLICY: &str =
     "default-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -49,6 +57,9 @@ struct Address {
 pub(crate) struct Dashboard {
     address: Address,
     task: JoinHandle<()>,
+    farewell: Farewell,
+    /// Dropping it makes the server finish its answers and end.
+    serving: Option<oneshot::Sender<()>>,
 }
 
 impl Address {
@@ -92,7 +103,10 @@ impl Dashboard {
         listener.set_nonblocking(true).map_err(failed)?;
         let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
         let base = format!("/{}/", address.token);
-        let mut routes: Router = api::routes(&base, folder.clone(), node);
+        let (farewell, (serving, closed)) = (Farewell::default(), oneshot::channel());
+        let last =
+            post(async |State(farewell): State<Farewell>| farewell.subscribe()).with_state(farewell.clone());
+        let mut routes: Router = api::routes(&base, folder.clone(), node).route(&format!("{base}last"), last);
         for (name, media_type, content) in FILES {
             routes = routes.route(
                 &format!("{base}{name}"),
@@ -100,8 +114,17 @@ impl Dashboard {
             );
         }
         let routes = routes.layer(from_fn_with_state(blake3::hash(address.token.as_bytes()), protect));
-        let task = tokio::spawn(async move { drop(axum::serve(listener, routes).await) });
-        Ok(Dashboard { address, task })
+        let server = axum::serve(listener, routes).with_graceful_shutdown(async { _ = closed.await });
+        let task = tokio::spawn(async move { drop(server.await) });
+        Ok(Dashboard { address, task, farewell, serving: Some(serving) })
+    }
+
+    /// Leaves open pages with the last state of these sessions, and stops the server.
+    pub(crate) async fn close(mut self, sessions: Vec<Value>) {
+        if self.farewell.send(&stored::overview(sessions)) > 0 {
+            drop(self.serving.take());
+            let _ = tokio::time::timeout(LAST_ANSWER, &mut self.task).await;
+        }
     }
 
     pub(crate) fn addresses(&self) -> Value {

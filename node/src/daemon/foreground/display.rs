@@ -1,15 +1,15 @@
 //! What a foreground node shows: a panel that is redrawn on a terminal, and elsewhere a line every few seconds.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use driftless_output::printable;
-use driftless_protocol::PeerKey;
 use driftless_protocol::session::event::Waiting;
+use driftless_protocol::{Hash, PeerKey};
 
 use super::Foreground;
-use super::history::Sample;
 use super::hosted::Hosted;
 use super::shown::state;
+use crate::session::wait::Matter;
 use crate::store::validation::scores;
 use crate::terminal::log_file;
 use crate::terminal::output::{PLAIN_EVERY, bytes, duration, is_verbose};
@@ -71,57 +71,54 @@ impl Foreground {
         }
     }
 
+    /// Prints a text about a session. With `--json` it is only logged, since events have reported the same.
+    pub(super) fn tell(&self, session: Hash, text: &str) {
+        let text = self.labelled(self.sessions.get(&session), text);
+        log_file::write(&text);
+        if !self.output.is_json() {
+            self.progress.above(&text);
+        }
+    }
+
     pub(super) fn draw(&mut self) {
         for session in self.live() {
             let Some(hosted) = self.sessions.get_mut(&session) else { continue };
-            if let Some(news) = hosted.observe() {
-                let text = self.labelled(self.sessions.get(&session), &news);
-                log_file::write(&text);
-                // With `--json`, every wait is already reported when it begins.
-                if !self.output.is_json() {
-                    self.progress.above(&text);
-                }
-            }
+            hosted.record(&self.node);
+            let news = [hosted.news_of_waits(), hosted.take_conclusion()];
+            news.iter().flatten().for_each(|text| self.tell(session, text));
         }
-        let live = self.sessions.values().filter(|hosted| hosted.is_live());
-        let summaries: Vec<Summary> = live.map(|hosted| Summary::of(hosted, self.node.key())).collect();
+        // Before training begins and after it has finished, there is no progress to show.
+        let has_progress = |hosted: &&Hosted| {
+            hosted.is_live()
+                && !hosted.is_finished()
+                && hosted.status().is_none_or(|status| !hosted.awaits_members(&status))
+        };
+        let shown = self.sessions.values().filter(has_progress);
+        let sessions: Vec<Phrases> = shown.map(|hosted| Phrases::of(hosted, self.node.key())).collect();
         let progress: String =
-            summaries.iter().map(|summary| format!("{} {}", summary.state, summary.work)).collect();
-        let lines = || summaries.iter().map(Summary::line).collect::<Vec<_>>().join("\n");
+            sessions.iter().map(|phrases| format!("{} {}", phrases.state, phrases.work)).collect();
+        let lines = || sessions.iter().map(Phrases::line).collect::<Vec<_>>().join("\n");
         if self.output.is_live() {
             let columns = usize::from(console::Term::stderr().size().1).min(COLUMNS);
-            self.progress.set(0, None, panel(&summaries, columns));
+            self.progress.set(0, None, panel(&sessions, columns));
         } else if !self.output.is_json()
-            && !summaries.is_empty()
+            && !sessions.is_empty()
             && self.printed.is_due(PLAIN_EVERY, &progress)
         {
             self.output.status(&lines());
         }
-        if !summaries.is_empty() && self.logged.is_due(LOG_EVERY, &progress) {
+        if !sessions.is_empty() && self.logged.is_due(LOG_EVERY, &progress) {
             log_file::write(&lines());
         }
     }
 }
 
 impl Hosted {
-    /// Samples the status. Returns what to tell the user about a wait that has begun or ended.
-    fn observe(&mut self) -> Option<String> {
+    /// What to tell the user about a wait that has begun or ended. After training has finished, only that is news.
+    fn news_of_waits(&mut self) -> Option<String> {
         let status = self.status()?;
-        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-        // The loss is 0 until a step has had a token to learn.
-        let loss = status.loss.filter(|loss| *loss > 0.0 && status.tokens_per_second > 0.0);
-        let (tokens, tokens_per_second, validation_loss) =
-            (status.status.tokens, status.tokens_per_second, self.validation_loss());
-        self.history.offer(Sample {
-            time,
-            loss,
-            validation_loss,
-            tokens_per_second,
-            tokens,
-            changes: self.change_count(),
-        });
-        if let Some(file) = &mut self.tensorboard {
-            file.progress(tokens, loss, tokens_per_second, status.status.members);
+        if self.is_finished() && status.wait.as_ref().is_none_or(|wait| wait.matter != Matter::Converged) {
+            return None;
         }
         let is_explained = status.wait.is_some() || status.status.waiting == Waiting::No;
         is_explained.then(|| self.waits.news(status.wait.as_ref()))?
@@ -130,7 +127,7 @@ impl Hosted {
 
 /// A session's status as phrases.
 #[derive(Debug, Default)]
-struct Summary {
+struct Phrases {
     name: String,
     state: String,
     /// The fraction that is done, if the session has an end.
@@ -141,11 +138,11 @@ struct Summary {
     own_part: String,
 }
 
-impl Summary {
-    fn of(hosted: &Hosted, own: PeerKey) -> Summary {
+impl Phrases {
+    fn of(hosted: &Hosted, own: PeerKey) -> Phrases {
         let name = hosted.name().to_owned();
         let Some(status) = hosted.status() else {
-            return Summary { name, state: hosted.state(), ..Summary::default() };
+            return Phrases { name, state: hosted.state(), ..Phrases::default() };
         };
         let (core, stop_at, (own_tokens, share)) = (&status.status, hosted.stop_at(), hosted.share_of(own));
         let goal = stop_at.map(|goal| format!(" of {}", count(goal))).unwrap_or_default();
@@ -155,18 +152,16 @@ impl Summary {
             .filter(|loss| *loss > 0.0)
             .map(|loss| format!("loss {loss:.3}, "))
             .unwrap_or_default();
-        let scores = match hosted.validation.as_ref().map(|line| &line.report) {
-            Some(Report::Validated { accuracy, balanced_accuracy, auc, .. }) => {
-                scores(*accuracy, *balanced_accuracy, *auc)
-            }
-            _ => String::new(),
-        };
-        let validation = hosted
-            .validation_loss()
-            .map(|loss| format!("validation {loss:.3}{scores}, "))
-            .unwrap_or_default();
+        let validation = hosted.summary.result.map_or(String::new(), |result| {
+            format!(
+                "validation {:.3}{}, ",
+                result.loss,
+                scores(result.accuracy, result.balanced_accuracy, result.auc)
+            )
+        });
+        let share = hosted.summary.own().and_then(|own| own.weight).unwrap_or(share);
         let members = if core.members == 1 { "1 member".into() } else { format!("{} members", core.members) };
-        Summary {
+        Phrases {
             name,
             state: state(&status, stop_at).unwrap_or_else(|wait| wait.what.clone()),
             done: stop_at.map(|goal| (core.tokens as f64 / goal as f64).min(1.0)),
@@ -203,9 +198,12 @@ impl Summary {
     }
 }
 
-fn panel(summaries: &[Summary], columns: usize) -> String {
-    let help = "Ctrl-C stops. In another terminal: driftless dashboard, invite, pause or set".to_owned();
-    let rows = summaries.iter().flat_map(Summary::rows).chain([help]);
+fn panel(sessions: &[Phrases], columns: usize) -> String {
+    let help = match sessions {
+        [] => "Ctrl-C stops.",
+        _ => "Ctrl-C stops. In another terminal: driftless dashboard, invite, pause or set",
+    };
+    let rows = sessions.iter().flat_map(Phrases::rows).chain([help.to_owned()]);
     let fitted = |row: String| {
         console::truncate_str(&printable(&row).replace(['\n', '\t'], " "), columns.max(2) - 1, "…")
             .into_owned()
@@ -224,14 +222,14 @@ mod tests {
 
     #[test]
     fn the_panel_fits_whatever_the_names_are() {
-        let summary = Summary {
+        let phrases = Phrases {
             name: "二\n\u{1b}[2J".repeat(20),
             state: "training".into(),
             done: Some(0.499),
             work: format!("{} of {} tokens", count(999), count(1_536_000)),
-            ..Summary::default()
+            ..Phrases::default()
         };
-        let panel = panel(&[summary], COLUMNS);
+        let panel = panel(&[phrases], COLUMNS);
         let rows: Vec<&str> = panel.lines().collect();
         assert!(rows.len() == 3 && rows.iter().all(|row| console::measure_text_width(row) < 80), "{panel}");
         assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.54M tokens");

@@ -7,7 +7,9 @@ use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{Role, ShortenedPeriod, plan};
 
-use crate::terminal::output::bytes;
+use crate::creation::outlook::keep_details;
+use crate::store::Folder;
+use crate::terminal::output::{Output, bytes};
 use crate::text::duration;
 
 /// What can be said about a new session once its speed is known.
@@ -23,8 +25,8 @@ impl Forecast {
         Forecast { manifest: manifest.clone(), peers, work: Work::new(manifest, peers.count()) }
     }
 
-    /// The notes for this measured speed.
-    pub(super) fn notes(&self, steps_per_second: f64) -> impl Iterator<Item = String> {
+    /// Prints a warning if this measured speed calls for one, and adds the forecast to the session's details.
+    pub(super) fn report(&self, steps_per_second: f64, folder: &Folder, output: Output) {
         let step = Span((1e6 / steps_per_second) as u64);
         let warning = ShortenedPeriod::of(&self.manifest, step).map(|shortened| {
             format!(
@@ -34,9 +36,11 @@ impl Forecast {
         });
         // The steps of sites do not add up, and those of a one-byte method wait for the network.
         let is_predictable = !self.manifest.data.is_private() && !self.manifest.method.is_lockstep();
-        let forecast =
-            is_predictable.then(|| [self.work.text(steps_per_second), self.upload(steps_per_second)]);
-        forecast.into_iter().flatten().chain(warning)
+        if is_predictable {
+            let details = [self.work.text(steps_per_second), self.upload(steps_per_second)];
+            keep_details(&folder.session(self.manifest.id()), &details, output);
+        }
+        warning.iter().for_each(|text| output.note(text));
     }
 
     fn upload(&self, steps_per_second: f64) -> String {

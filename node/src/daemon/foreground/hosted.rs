@@ -7,13 +7,14 @@ use driftless_protocol::session::event::{Command, Ending};
 use driftless_protocol::{PeerKey, planner};
 use tokio::sync::watch;
 
-use super::history::History;
+use super::recording::Recording;
 use super::shown::{Waits, state_label};
 use super::trend::{TREND, Trend};
 use crate::bandwidth::Caps;
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
 use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::summary::{History, Summary};
 use crate::engine::memory;
 use crate::error::CommandError;
 use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
@@ -53,7 +54,10 @@ pub(super) struct Hosted {
     /// When it first started.
     pub began: Option<Instant>,
     pub waits: Waits,
-    pub history: History,
+    /// The samples since the process started, for the time that is left.
+    pub pace: History,
+    pub summary: Summary,
+    pub recording: Recording,
     /// The latest `evaluated` or `validated` event.
     pub validation: Option<Line>,
     pub trend: Trend,
@@ -94,7 +98,9 @@ impl Hosted {
             deferred: Vec::new(),
             began: None,
             waits: Waits::default(),
-            history: History::default(),
+            pace: History::default(),
+            summary: Summary::read(folder),
+            recording: Recording::default(),
             validation: None,
             trend: TREND.read(folder),
             tensorboard: None,
@@ -126,6 +132,19 @@ impl Hosted {
         self.is_live()
             && self.hold.is_none()
             && self.status().filter(goes_on).is_some_and(|status| status.wait.is_none_or(is_brief))
+    }
+
+    /// Whether training is over, although the session may stay online.
+    pub(super) fn is_finished(&self) -> bool {
+        self.summary.finished.is_some()
+    }
+
+    /// Whether training has not begun, because too few members have joined.
+    pub(super) fn awaits_members(&self, status: &SessionStatus) -> bool {
+        let required = usize::from(self.manifest.required_members());
+        required > 1
+            && status.status.members < required
+            && status.status.tokens <= self.manifest.origin.progress().tokens
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -242,7 +261,12 @@ impl Hosted {
     /// Its status, unless it is offline or loading.
     pub(super) fn status(&self) -> Option<SessionStatus> {
         let running = self.running.as_ref().filter(|running| !running.is_closing || !self.is_live())?;
-        let status = running.status.borrow().clone();
+        let mut status = running.status.borrow().clone();
+        // The driver updates its status at events, and an idle session has none.
+        if self.is_finished() || !self.is_live() {
+            (status.steps_per_second, status.tokens_per_second) = (0.0, 0.0);
+            status.connected = if self.is_live() { running.control.roster().connected.len() } else { 0 };
+        }
         Some(SessionStatus { wait: self.instead_of(status.wait.as_ref()).or(status.wait), ..status })
     }
 

@@ -13,10 +13,6 @@ use crate::session::left_out::LeftOut;
 use crate::session::wait::dependence;
 use crate::store::states;
 use crate::terminal::hints::with_dir;
-use crate::terminal::report::{Line, Report};
-
-/// The overview lists this peer, and this many others with the most tokens.
-const LISTED_MEMBERS: usize = 50;
 
 impl Hosted {
     /// The tokens that a peer has contributed, and their fraction of all.
@@ -39,25 +35,11 @@ impl Hosted {
     }
 
     pub(super) fn time_left(&self) -> Option<Duration> {
-        self.history.time_left(self.stop_at()?)
+        self.pace.time_left(self.stop_at()?).filter(|_| !self.is_finished())
     }
 
     pub(super) fn validation_loss(&self) -> Option<f64> {
-        match self.validation.as_ref()?.report {
-            Report::Evaluated { loss, .. } => Some(loss),
-            Report::Validated { loss, .. } => Some(loss.into()),
-            _ => None,
-        }
-    }
-
-    /// Records an event with a validation loss. Returns a warning if the loss has begun to rise or to stall.
-    pub(super) fn validated(&mut self, line: &Line) -> Option<String> {
-        self.validation = Some(line.clone());
-        let (loss, tokens) = (self.validation_loss()?, self.status()?.status.tokens);
-        let accuracy = if let Report::Validated { accuracy, .. } = line.report { accuracy } else { None };
-        self.tensorboard.iter_mut().for_each(|file| file.validation(tokens, loss, accuracy));
-        // The last evaluation has other samples.
-        matches!(line.report, Report::Validated { .. }).then(|| self.update_trend(Some(loss)))?
+        self.summary.result.map(|result| result.loss)
     }
 
     /// Follows rollbacks, adds a measurement, and stores the result. Returns a new warning.
@@ -79,27 +61,6 @@ impl Hosted {
         warning
     }
 
-    /// Past and present members, those with the most tokens first.
-    fn peers(&self, own: PeerKey) -> Vec<Value> {
-        let (Some(running), Some(_)) = (&self.running, self.status()) else { return Vec::new() };
-        let roster = running.control.roster();
-        let totals = &roster.credit.totals;
-        let mut keys: Vec<&PeerKey> =
-            totals.keys().chain(roster.members.iter().filter(|key| !totals.contains_key(key))).collect();
-        keys.sort_by_key(|key| std::cmp::Reverse(totals.get(key).map_or(0, |total| total.tokens)));
-        let listed =
-            keys.into_iter().enumerate().filter(|(rank, key)| *rank < LISTED_MEMBERS || **key == own);
-        let peer = |(_, key): (usize, &PeerKey)| {
-            let total = totals.get(key).cloned().unwrap_or_default();
-            let is_voter = roster.head.iter().any(|(_, control)| control.seat_of(key).is_some());
-            json!({
-                "key": key, "name": total.name(), "tokens": total.tokens, "updates": total.updates, "own": *key == own,
-                "member": roster.members.contains(key), "voter": is_voter,
-            })
-        };
-        listed.map(peer).collect()
-    }
-
     fn left_out(&self) -> Vec<LeftOut> {
         let Some(running) = &self.running else { return Vec::new() };
         let roster = running.control.roster();
@@ -116,7 +77,9 @@ impl Hosted {
         let lasts = |seconds, patience: Duration| seconds >= patience.as_secs();
         let wait = status.as_ref().map_or_else(|| self.held(), |status| status.wait.clone());
         let wait = wait.filter(|wait| {
-            self.is_live() && wait.matter.patience().is_some_and(|patience| lasts(wait.seconds, patience))
+            self.is_live()
+                && !self.is_finished()
+                && wait.matter.patience().is_some_and(|patience| lasts(wait.seconds, patience))
         });
         let texts = status
             .into_iter()
@@ -136,6 +99,16 @@ impl Hosted {
 impl Foreground {
     /// The object of `status --json`.
     pub(super) fn status_object(&self, hosted: &Hosted) -> Value {
+        let mut object = self.activity(hosted);
+        // A folder of an earlier release has none until its session runs.
+        object["summary"] =
+            json!((!hosted.summary.peers.is_empty()).then(|| hosted.summary.without_curves()));
+        object["commands"] = json!(hosted.recording.commands);
+        object
+    }
+
+    /// What a session is doing now.
+    fn activity(&self, hosted: &Hosted) -> Value {
         let Some(status) = hosted.status() else {
             let wait = hosted.held().filter(|_| hosted.is_offline());
             return json!({ "session": hosted.id, "name": hosted.name(), "state": hosted.state(), "wait": wait, "ended": !hosted.is_live() });
@@ -169,7 +142,7 @@ impl Foreground {
             "sites_warning": LeftOut::warning(&left_out).filter(|text| status.warning.as_ref() != Some(text)),
             "left_out": left_out,
             "owner": hosted.owner(),
-            "depends_on": core.all_needed.then(|| dependence(&hosted.manifest, voters, core.voter)),
+            "depends_on": (core.all_needed && !hosted.is_finished()).then(|| dependence(&hosted.manifest, voters, core.voter)),
             "barred": core.barred,
             "disk": status.disk,
             "ended": !hosted.is_live(),
@@ -179,29 +152,38 @@ impl Foreground {
             "validation_loss": hosted.validation_loss(),
             "socket": self.node.folder().socket().to_string_lossy(),
         });
-        object["voters_warning"] = standing.as_ref().and_then(Standing::voters_warning).into();
+        object["voters_warning"] =
+            standing.as_ref().and_then(Standing::voters_warning).filter(|_| !hosted.is_finished()).into();
         object["missing_voters"] = json!(standing.map(|standing| standing.missing).unwrap_or_default());
         object["pending_changes"] =
             json!(hosted.running.as_ref().map(|running| running.control.roster().pending.clone()));
+        let connected = hosted.running.as_ref().filter(|_| hosted.is_live());
+        object["paths"] =
+            json!(connected.map(|running| running.control.roster().paths.clone()).unwrap_or_default());
         object["best_height"] = states::best(&hosted.folder).map(|best| best.height).into();
         object["kept_heights"] = states::older(&hosted.folder).into();
         object
     }
 
-    pub(super) fn overview(&self) -> Value {
+    /// The sessions as the dashboard shows them.
+    pub(super) fn session_objects(&self) -> Vec<Value> {
         let session = |hosted: &Hosted| {
             let mut object = self.status_object(hosted);
             object["paused"] = hosted.pause.is_some().into();
             object["writes_text"] = hosted.manifest.model.is_of_texts().into();
             object["has_script"] = hosted.has_script().into();
-            object["peers"] = hosted.peers(self.node.key()).into();
+            object["peers"] = json!(hosted.summary.peers);
             object["problems"] = hosted.problems().into();
-            object["history"] = json!(hosted.history.samples());
+            object["history"] = json!(hosted.summary.curves.samples());
             object
         };
+        self.sessions.values().map(session).collect()
+    }
+
+    pub(super) fn overview(&self) -> Value {
         let (mut overview, traffic) = (self.guard.overview(), self.node.traffic());
         let downloads = self.openings().into_iter().map(|opening| opening.object());
-        overview["sessions"] = self.sessions.values().map(session).chain(downloads).collect();
+        overview["sessions"] = self.session_objects().into_iter().chain(downloads).collect();
         overview["node"] = json!({
             "key": self.node.key(), "online": self.offline_since.is_none(), "problem": self.connect_problem,
             "connected": self.node.connected().len(), "bytes_sent": traffic.sent, "bytes_received": traffic.received,

@@ -36,10 +36,16 @@ impl Waits {
             }
             (Some(wait), Some(delay)) => (wait.seconds >= delay.as_secs()).then(|| {
                 self.reported = matter;
-                format!("training is waiting: {}", wait.text())
+                match wait.matter {
+                    Matter::Converged => wait.text(),
+                    // The user has just seen an invitation, and `status` has the advice.
+                    Matter::Beginning => format!("training is waiting: {}", wait.what),
+                    _ => format!("training is waiting: {}", wait.text()),
+                }
             }),
             // A normal state ends the wait that was reported.
-            _ => self.reported.take().map(|_| match follows {
+            _ => self.reported.take().map(|ended| match follows {
+                _ if ended == Matter::Beginning => "training has begun".into(),
                 true => "the session has resumed".into(),
                 false => "training has resumed".into(),
             }),

@@ -7,12 +7,12 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::session::credit::Total;
 
+use crate::daemon::summary::{Summary, Validation};
 use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
 use crate::session::left_out::LeftOut;
-use crate::store::validation;
 use crate::terminal::report::noise_parts;
 use crate::verify;
 
@@ -120,9 +120,14 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
             format!("block `{block}`, signed by {signed} of {} voters", offline.state.control.seats.len())
         }
     };
+    // A loss on a site's own data does not leave it.
+    let (control, measured) = (
+        &offline.state.control,
+        Summary::read(&offline.folder).result.filter(|_| !manifest.data.is_private()),
+    );
     let measured =
-        validation::LOSS.read(&offline.folder).filter(|(height, _)| *height <= offline.state.control.height);
-    let loss = measured.map_or(String::new(), |(height, loss)| {
+        measured.filter(|result| result.height <= control.height && !result.is_undone_by(control.changes()));
+    let loss = measured.map_or(String::new(), |Validation { height, loss, .. }| {
         format!("| Validation loss | {loss:.4} nats per token, at height {height} |\n")
     });
     let training = &manifest.training;

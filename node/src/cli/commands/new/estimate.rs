@@ -1,5 +1,6 @@
 //! The estimate that `new` makes before it creates a session.
 
+use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::planner::{
     ByRole, Circumstances, Limits, Line, Nearest, Plan, Role, misfits, nearest, plan,
@@ -15,7 +16,7 @@ use crate::engine::{shape_of, total_memory};
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
 
-/// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
+/// Returns a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
 pub(super) fn check(
     manifest: &Manifest,
     request: &Request,
@@ -23,30 +24,31 @@ pub(super) fn check(
     force: bool,
     config: &Config,
     output: Output,
-) -> Result<(), CommandError> {
+) -> Result<String, CommandError> {
     let contributors = request.peers.count();
     let own = Line { up: config.caps.up, down: config.caps.down };
-    let around = Circumstances {
+    let circumstances = |peers: ExpectedPeers| Circumstances {
         // This peer is a voter. The other peers' bandwidth is unknown.
         lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
         threads: config.compute.threads as u32,
         tokens: manifest.stop_at.unwrap_or(manifest.training.budget_tokens),
         writes_per_day: config.writes_per_day,
-        ..request.peers.circumstances(manifest)
+        ..peers.circumstances(manifest)
     };
+    let (around, likely) = (circumstances(request.peers), request.likely_peers());
+    let costs = short(manifest, &plan(manifest, &circumstances(likely)), likely.count(), dataset_memory);
     let limits =
         Limits { memory: total_memory().map(|total| total.saturating_sub(dataset_memory)), disk: None };
     let plan = plan(manifest, &around);
     let misfits: Vec<String> =
         misfits(manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
     if misfits.is_empty() {
-        output.note(&short(manifest, &plan, contributors, dataset_memory));
-        return Ok(());
+        return Ok(costs);
     }
     let reasons = misfits.join("; ");
     if force {
         output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
-        return Ok(());
+        return Ok(costs);
     }
     let method = (!matches!(request.source, Source::Manifest(_))).then(|| request.method(&manifest.model));
     let near = match nearest(manifest, method, &around, limits) {
@@ -74,7 +76,7 @@ fn short(manifest: &Manifest, plan: &Plan, contributors: u32, dataset_memory: u6
     let size = |count: f64| bytes(count as u64);
     format!(
         "plan: with {contributors} peers, each sends {} and receives {} in a round ({}), and needs {} \
-         of memory and {} of disk; see `driftless plan` for details",
+         of memory and {} of disk",
         size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
         size(needs.bytes.blobs_received * plan.blobs.len() as f64),
         manifest.method.encoding(),

@@ -1,6 +1,7 @@
 //! `driftless plan`: estimates the cost of a session for each method and role, without running it.
 
 mod chosen;
+pub(in crate::cli) mod created;
 mod shown;
 
 use clap::{Arg, Args};
@@ -47,7 +48,7 @@ pub(super) const NONE_FITS: &str = "No similar configuration fits";
 #[command(
     after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --steps-per-second 4\n  \
                         driftless plan --model gpt:gpt2 --peers 32 --tokens 10G --method muloco\n  \
-                        driftless plan --from ./SmolLM2-135M --lora --memory 8GB\n  driftless plan invitation.txt"
+                        driftless plan --from ./SmolLM2-135M --lora --memory 8GB\n  driftless plan invitation.txt\n  driftless plan plays"
 )]
 #[command(mut_args = without_invitation)]
 pub(crate) struct Options {
@@ -123,7 +124,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "BITS", requires = "lora", conflicts_with = "model",
         value_parser = base_bits())]
     pub base_bits: Option<Quantization>,
-    /// Instead, ask this invitation's peers what their session would cost this machine, without joining it.
+    /// Instead, ask this invitation's peers what their session would cost this machine, without joining it. The name of a
+    /// session that was created here shows the estimates that `new` made for it.
     pub invitation: Option<String>,
 }
 

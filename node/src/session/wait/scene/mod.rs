@@ -19,9 +19,10 @@ const CONNECTING: Span = Span::seconds(10);
 /// How long a lagging peer may search for a download source before this is reported.
 const REACHING: Span = Span::seconds(20);
 /// What to do where two peers cannot open a connection to each other.
-pub(crate) const LET_IN: &str = "both peers are probably behind NAT: one of them must forward a port and advertise it (`--listen PORT \
-     --advertise PUBLIC-IP:PORT`), or enable UPnP on its router. If a firewall or proxy blocks UDP, the other peer must \
-     accept TCP connections and run a release that can send files over TCP";
+pub(crate) const LET_IN: &str = "both peers are probably behind NAT, and no relay carries their data. Ask the bootstrap node's \
+     operator to restart it as `driftless-bootstrap --relay 20Mbit`, or to add this peer to its --relay-for. Otherwise one peer \
+     must enable UPnP on its router, or forward a port and advertise it (`--listen PORT --advertise PUBLIC-IP:PORT`). If a \
+     firewall or proxy blocks UDP, the other peer must accept TCP connections and run a release that can send files over TCP";
 /// Maximum number of voters named in a message.
 const NAMED: usize = 4;
 
@@ -236,12 +237,10 @@ impl Scene {
                 &["it will be admitted by the next block, when the current round ends"],
             ),
             Obstacle::Beginning { awaited } => {
-                let more = if *awaited == 1 {
-                    "one more site has".into()
-                } else {
-                    format!("{awaited} more sites have")
+                let what = match awaited {
+                    1 => "one more member must join".into(),
+                    _ => format!("{awaited} more members must join"),
                 };
-                let what = format!("training starts when enough sites take part: {more} to join");
                 say(
                     Matter::Beginning,
                     true,

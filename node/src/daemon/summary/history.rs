@@ -1,8 +1,8 @@
-//! A session's loss and speed since the process started, for plots and for the time that is left.
+//! A session's loss and speed over time, for plots and for the time that is left.
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// When this many samples are kept, every second one is dropped.
 const SAMPLES: usize = 600;
@@ -10,48 +10,63 @@ const FIRST_INTERVAL: f64 = 2.0;
 /// The time that is left is estimated from this many of the latest samples.
 const RECENT: usize = 150;
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(super) struct Sample {
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Sample {
     /// Seconds since 1970.
     pub time: f64,
     pub loss: Option<f32>,
     pub validation_loss: Option<f64>,
-    pub tokens_per_second: f32,
+    pub tokens_per_second: Option<f32>,
     /// The session's counted tokens.
     pub tokens: u64,
     /// The number of the owner's changes so far.
     pub changes: usize,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct History {
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct History {
     samples: Vec<Sample>,
     halvings: i32,
 }
 
 impl History {
-    pub(super) fn samples(&self) -> &[Sample] {
+    pub(crate) fn samples(&self) -> &[Sample] {
         &self.samples
     }
 
-    /// Keeps the sample if one is due.
-    pub(super) fn offer(&mut self, sample: Sample) {
-        if self
-            .samples
-            .last()
-            .is_some_and(|last| sample.time < last.time + FIRST_INTERVAL * 2_f64.powi(self.halvings))
-        {
-            return;
+    /// Keeps the sample if one is due, and returns whether it was.
+    pub(crate) fn offer(&mut self, sample: Sample) -> bool {
+        let interval = FIRST_INTERVAL * 2_f64.powi(self.halvings);
+        let is_due = self.samples.last().is_none_or(|last| (sample.time - last.time).abs() >= interval);
+        if is_due {
+            self.push(sample);
         }
-        if self.samples.len() == SAMPLES {
+        is_due
+    }
+
+    /// Keeps the sample. If the clock was set back, the earlier ones move with it.
+    pub(crate) fn push(&mut self, sample: Sample) {
+        if let Some(ahead) =
+            self.samples.last().map(|last| last.time - sample.time).filter(|ahead| *ahead > 0.0)
+        {
+            self.samples.iter_mut().for_each(|earlier| earlier.time -= ahead + FIRST_INTERVAL);
+        }
+        if self.samples.len() >= SAMPLES {
             self.samples = self.samples.iter().copied().step_by(2).collect();
             self.halvings += 1;
         }
         self.samples.push(sample);
     }
 
+    /// Adds a validation loss that was measured after the last sample of a finished run.
+    pub(crate) fn end_with(&mut self, loss: f64) {
+        if let Some(last) = self.samples.last_mut() {
+            last.validation_loss = Some(loss);
+        }
+    }
+
     /// The time until the session has `goal` tokens, at its recent pace.
-    pub(super) fn time_left(&self, goal: u64) -> Option<Duration> {
+    pub(crate) fn time_left(&self, goal: u64) -> Option<Duration> {
         let recent = &self.samples[self.samples.len().saturating_sub(RECENT)..];
         // A rollback sets the tokens back.
         let recent = recent.chunk_by(|before, after| before.tokens <= after.tokens).next_back()?;
@@ -77,7 +92,7 @@ mod tests {
                     loss: None,
                     validation_loss: None,
                     changes: 0,
-                    tokens_per_second: 0.0,
+                    tokens_per_second: None,
                     tokens,
                 });
             }

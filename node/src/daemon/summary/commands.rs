@@ -1,0 +1,50 @@
+//! The commands that use a session's model, ready to paste.
+
+use std::path::Path;
+
+use driftless_compute::huggingface::{ChatTemplate, Companions};
+use driftless_protocol::agreed::manifest::Manifest;
+
+use crate::offline;
+use crate::store::{Folder, SessionFolder};
+use crate::terminal::hints::{dir_flag, quoted};
+use crate::terminal::report::short;
+
+/// The argument that selects this session. That is its ID if its name is not a plain word, is ambiguous, or would be taken for
+/// a path.
+pub(crate) fn selector(data: &Folder, manifest: &Manifest) -> String {
+    let name = &manifest.name;
+    let is_word = name.starts_with(char::is_alphanumeric)
+        && name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
+    match is_word && !Path::new(name).exists() && offline::pick(data, Some(name)).is_ok() {
+        true => name.clone(),
+        false => short(manifest.id()),
+    }
+}
+
+/// The commands for this kind of model. `FILE` stands for a table, unless this site has its own.
+pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> {
+    let (folder, session) = (data.session(manifest.id()), selector(data, manifest));
+    let own_table =
+        folder.private_data().ok().and_then(|files| files.into_iter().find(|file| file.is_file()));
+    let eval = (own_table.is_some() || !manifest.data.is_private()).then(|| format!("eval {session}"));
+    let export = Some(format!("export {session} --out {session}-model"));
+    let commands = if manifest.model.is_external() {
+        vec![export]
+    } else if manifest.model.is_of_texts() {
+        let verb = if has_chat_template(&folder, manifest) { "chat" } else { "sample" };
+        vec![Some(format!("{verb} {session}")), export]
+    } else if manifest.data.schema().is_some() {
+        let table = own_table.map_or("FILE".into(), |file| quoted(file.display()));
+        vec![eval, Some(format!("predict {session} {table} --out {session}-predictions.csv")), export]
+    } else {
+        vec![eval]
+    };
+    commands.into_iter().flatten().map(|command| format!("driftless {command}{}", dir_flag())).collect()
+}
+
+fn has_chat_template(folder: &SessionFolder, manifest: &Manifest) -> bool {
+    let file = manifest.origin.companions().filter(|_| manifest.tokenizer.is_some());
+    let companions = file.and_then(|file| Companions::load(&folder.blobs().join(file.root.to_string())).ok());
+    companions.is_some_and(|companions| matches!(ChatTemplate::of(&companions), Ok(Some(_))))
+}

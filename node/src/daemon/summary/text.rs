@@ -1,0 +1,74 @@
+//! A summary as indented lines, for `status` and for the end of a run.
+
+use super::{Finish, Peer, Summary, Validation};
+use crate::store::validation::scores;
+
+/// The text names this many members with the most tokens.
+const MAX_NAMED: usize = 4;
+
+impl Finish {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Finish::Complete => "complete",
+            Finish::Converged => "finished, since the validation loss has stopped improving",
+        }
+    }
+}
+
+impl Validation {
+    fn text(&self) -> String {
+        let scores = scores(self.accuracy, self.balanced_accuracy, self.auc);
+        let basis = match self.rows.zip(self.sites) {
+            Some((rows, 1)) => format!(", on {rows} samples"),
+            Some((rows, sites)) => format!(", on {rows} samples of {sites} sites"),
+            None => String::new(),
+        };
+        format!("validation loss {:.3}{scores} (at height {}{basis})", self.loss, self.height)
+    }
+}
+
+impl Peer {
+    fn label(&self) -> String {
+        let name = self.name.as_ref().map_or(String::new(), |name| format!("{name} "));
+        format!("{name}{}{}", self.key.short(), if self.own { " (you)" } else { "" })
+    }
+}
+
+impl Summary {
+    /// The whole summary, and the `commands` that use the model.
+    pub(crate) fn lines(&self, commands: &[String]) -> Vec<String> {
+        let goal = self
+            .stop_at
+            .filter(|_| self.finished.is_none())
+            .map_or(String::new(), |goal| format!(" of {goal}"));
+        let mut lines = vec![format!("  tokens   {}{goal}", self.tokens)];
+        lines.extend(self.outcome_lines());
+        lines.extend((!commands.is_empty()).then(|| "Use the model with:".to_owned()));
+        lines.extend(commands.iter().map(|command| format!("  {command}")));
+        lines
+    }
+
+    /// The result, and who has contributed to it.
+    pub(crate) fn outcome_lines(&self) -> Vec<String> {
+        let share = match self.own() {
+            Some(Peer { weight: Some(weight), .. }) => format!("{:.1}% by rows", 100.0 * weight),
+            Some(Peer { share, tokens, .. }) => format!("{:.1}%, {tokens} tokens", 100.0 * share),
+            None => "0.0%, 0 tokens".into(),
+        };
+        let result = self.result.map(|result| format!("  model    {}", result.text()));
+        let shares = (self.contributors > 0).then(|| format!("  shares   {}", self.shares()));
+        [result, Some(format!("  my share {share}")), shares].into_iter().flatten().collect()
+    }
+
+    fn shares(&self) -> String {
+        let is_weighted = self.peers.iter().any(|peer| peer.weight.is_some());
+        let one = |peer: &Peer| match if is_weighted { peer.weight } else { Some(peer.share) } {
+            Some(share) => format!("{} {:.0}%", peer.label(), 100.0 * share),
+            None => peer.label(),
+        };
+        let named = self.peers.iter().take(self.contributors.min(MAX_NAMED)).map(one);
+        let others =
+            (self.contributors > MAX_NAMED).then(|| format!("and {} more", self.contributors - MAX_NAMED));
+        named.chain(others).collect::<Vec<_>>().join(", ")
+    }
+}
