@@ -12,7 +12,8 @@ use crate::store::SessionFolder;
 /// A session's folder, the private training data that it names, and the key and settings of its data folder.
 pub(crate) fn session_inputs(session: &SessionFolder) -> Inputs {
     let data_folder = session.path().ancestors().nth(2);
-    let shared = ["identity", "config.toml", "sessions"].map(|name| Some(data_folder?.join(name)));
+    let shared =
+        ["identity", "config.toml", "network.toml", "sessions"].map(|name| Some(data_folder?.join(name)));
     Inputs::new([session.path()])
         .and(shared.into_iter().flatten())
         .and(session.private_data().unwrap_or_default())

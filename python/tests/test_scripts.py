@@ -180,5 +180,5 @@ def test_no_tensor_is_made_on_the_default_device(folders):
 def test_the_password_of_a_proxy_is_on_no_command_line(folders):
     with create(folders[0], *linear(), proxy="http://ann:secret@127.0.0.1:9") as peer:
         line = Path(f"/proc/{peer._member.node._process.pid}/cmdline").read_text()
-        stored = next(folders[0].glob("sessions/*/options.toml")).read_text()
+        stored = (folders[0] / "network.toml").read_text()
     assert "--proxy" in line and "secret" not in line and "ann:secret@127.0.0.1:9" in stored

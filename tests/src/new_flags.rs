@@ -357,7 +357,7 @@ fn sessions_take_the_newest_rules_unless_older_ones_are_asked_for() {
 #[test]
 fn an_older_manifest_gains_recovery_with_a_note_unless_it_declines() {
     let inputs = Inputs::new();
-    let old = inputs.print(&format!("{TABLE} --no-recovery")).done();
+    let old = inputs.print(&format!("{TABLE} --no-recovery --open")).done();
     for (entry, flag, expected) in [
         ("", "", (true, true)),
         ("", "--no-recovery", (false, false)),
@@ -368,6 +368,30 @@ fn an_older_manifest_gains_recovery_with_a_note_unless_it_declines() {
         let printed = inputs.print(&format!("--manifest old.toml --data a.csv {flag}"));
         let has_note = printed.stderr.contains("0.3.0 or later");
         assert_eq!((printed.done().contains("0.3.0"), has_note), expected, "{entry}{flag}");
+    }
+}
+
+#[test]
+fn a_new_invited_session_is_public_only_for_earlier_releases_and_with_a_warning() {
+    let inputs = Inputs::new();
+    inputs.save_manifest("whole.toml", TABLE, &[]);
+    inputs.save_manifest("old.toml", TABLE, &["extensions"]);
+    inputs.save_manifest("own.toml", TABLE, &["extensions", "rules"]);
+    for (flags, expected) in [
+        (TEXT, (false, false)),
+        ("--data a.csv --open", (true, false)),
+        ("--data a.csv --rules 6", (true, true)),
+        ("--data a.csv --manifest whole.toml", (false, false)),
+        ("--data a.csv --manifest own.toml", (false, false)),
+        ("--data a.csv --manifest old.toml", (true, true)),
+    ] {
+        let printed = inputs.print(flags);
+        let warns = printed.stderr.contains("needed only to train");
+        assert_eq!(
+            (Manifest::from_toml(&printed.done()).unwrap().features().is_public(), warns),
+            expected,
+            "{flags}"
+        );
     }
 }
 
@@ -383,9 +407,10 @@ fn a_successor_stays_closed_and_keeps_learning() {
         inputs
             .run("D", &format!("new {name} {TEXT} --committee {committee} --period 2 --stop-at 200 {NODE}"))
             .done();
-        assert_eq!(successor(&format!("{name} --stop-at 1M")).features().closed, is_closed, "{name}");
+        let features = successor(&format!("{name} --stop-at 1M")).features();
+        assert_eq!((features.closed, features.is_public()), (is_closed, false), "{name}");
     }
-    assert!(!successor("sole --stop-at 1M --committee elected").features().closed);
+    assert!(successor("sole --stop-at 1M --committee elected").features().invited_readers);
     let last_rates = ["--stop-at 1M", "--stop-at 2M --tokens 1M", "--forever"]
         .map(|end| successor(&format!("public {end}")).training.final_share);
     assert_eq!(last_rates, [0.0, 0.25, 0.25]);
@@ -436,7 +461,9 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
             assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], best);
         }
         let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
-        let names_release = next.stderr.contains("0.3.0 or later");
+        // The table's session is open, so its invited successor gains `invited_readers`.
+        let release = if name == "rules-6-table" { "0.4.0 or later" } else { "0.3.0 or later" };
+        let names_release = next.stderr.contains(release);
         assert_eq!((next.code, names_release), (Some(0), is_older_than_recovery), "{next:?}");
         assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);
     }

@@ -55,6 +55,8 @@ fn settings(manifest: &Manifest) -> Value {
     }
     fields["admission"] = json!(fields["admission"] == "open");
     fields["extensions"]["owner"] = json!(manifest.extensions().owner.is_some());
+    // The node enforces this, and the simulator has no uninvited peers.
+    fields["extensions"]["invited_readers"] = Value::Null;
     fields["data"] = json!((manifest.data.is_private(), manifest.data.houses()));
     fields
 }

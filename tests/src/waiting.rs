@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use driftless_protocol::agreed::invitation::Invitation;
 use driftless_tests::hosts::{Families, Internet, Person};
 use driftless_tests::peers::program::{LONG_RUN, Running, SMALL, folder_with_text, run, text};
 use serde_json::Value;
@@ -30,7 +31,7 @@ fn waits_for(peer: &mut Running, matter: &str) -> Value {
 }
 
 #[test]
-fn a_members_invitation_says_that_it_does_not_allow_training() {
+fn a_members_invitation_allows_only_following_and_an_address_allows_nothing() {
     let (folder, data) = folder_with_text();
     let [founding, member, joiner] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
     let (creator, invitation) = create(&founding, &data, "2");
@@ -47,6 +48,30 @@ fn a_members_invitation_says_that_it_does_not_allow_training() {
     let mut joiner_process = join(&joiner, invited["invitation"].as_str().unwrap(), &[]);
     let wait = waits_for(&mut joiner_process, "uninvited");
     assert!(wait["what"].as_str().unwrap().contains(&key[..8]), "{wait}");
+
+    joiner_process.event("block");
+    run(["revoke", invited["invitation"].as_str().unwrap(), "--dir", text(&founding)])
+        .refused(2, &["nothing to revoke"]);
+
+    // The session's ID and the addresses of its creator, a member and a follower are of no use without a ticket.
+    let addresses = [&creator, &member_runs, &joiner_process]
+        .map(|node| node.events("started").next().unwrap()["addresses"][0].as_str().unwrap().to_owned());
+    let bare = Invitation {
+        ticket: None,
+        addresses: addresses.into(),
+        ..Invitation::from_text(&invitation).unwrap()
+    };
+    let uninvited = folder.path().join("uninvited");
+    let refused = run([
+        "join",
+        &bare.to_text().unwrap(),
+        "--follow",
+        "--dir",
+        text(&uninvited),
+        "--listen",
+        "127.0.0.1:0",
+    ]);
+    assert!(refused.code == Some(1) && refused.stderr.contains("only invited peers"), "{refused:?}");
 
     // A former member that rejoins as a follower does not delay the others.
     member_runs.signal(libc::SIGTERM);

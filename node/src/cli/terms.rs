@@ -114,6 +114,8 @@ struct SessionTerms {
     /// Whether each site keeps its own data.
     private: bool,
     closed: bool,
+    /// Whether peers without an invitation can read the session.
+    public: bool,
     /// The first key that may change the running session.
     owner: Option<PeerKey>,
     committee: &'static str,
@@ -148,6 +150,7 @@ impl SessionTerms {
             rules: manifest.rules,
             private: manifest.data.is_private(),
             closed: charter.is_closed(),
+            public: charter.features.is_public(),
             owner: charter.features.owner,
             committee: match manifest.committee {
                 Committee::Steward { .. } => "steward",
@@ -167,7 +170,10 @@ impl SessionTerms {
     fn text(&self) -> String {
         let access = match self.closed {
             true => "closed: only members and invited peers see the model and the updates",
-            false => "public: any peer that can connect sees the model and the updates",
+            false if self.public => "public: any peer that can connect sees the model and the updates",
+            false => {
+                "invited: only peers that were given an invitation, by any member or follower, see the model and the updates"
+            }
         };
         let voters = self.voters.iter().map(|key| key.short()).collect::<Vec<_>>().join(", ");
         let decided_by = match self.committee {

@@ -1,27 +1,33 @@
 //! Who gets the training data of a new session, decided from its finished manifest whichever options produced it.
 
-use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{Held, Manifest};
+use driftless_protocol::agreed::manifest::{Admission, Held, Manifest};
 
 use super::request::Request;
 use super::source::Source;
-use crate::creation::config::TermsError;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 
 /// File names that a note lists at most.
 const NAMED: usize = 4;
 
+/// Sets the extension `invited_readers` if it is wanted and applies. Elsewhere it would only keep earlier releases out.
+pub(super) fn restrict_readers(manifest: &mut Manifest, is_wanted: bool) {
+    let (features, mut extensions) = (manifest.features(), manifest.extensions());
+    extensions.invited_readers =
+        is_wanted && features.extensions && !features.closed && manifest.admission != Admission::Open;
+    manifest.set_extensions(extensions);
+}
+
 /// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
 pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
-    let is_closed = Charter::new(manifest.clone()).map_err(TermsError::from)?.is_closed();
+    let is_public = manifest.features().is_public();
     if manifest.model.is_external() {
         output.note("note: every invited peer receives the model's parameters. The dataset is not sent");
         return Ok(());
     }
     let Held::ByAll { files, .. } = manifest.data.held() else {
         output.note("The data stays on this machine. Each peer that joins brings its own with --data FILE.");
-        if !is_closed {
+        if is_public {
             output.note(
                 "warning: this session is open: any peer that can connect gets the manifest, the model and every site's \
                  updates, without an invitation. Updates can reveal the data that they were computed from. A session created \
@@ -50,14 +56,23 @@ pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> R
             "--private was given, but this session's manifest shares {names} with every peer that joins. {remedy}"
         )));
     }
-    let who = if is_closed { "every invited peer" } else { "any peer that can connect" };
-    output.note(&format!(
-        "note: {who} receives a copy of {names}; use --private to keep the data on this machine"
-    ));
+    let who = if is_public { "any peer that can connect" } else { "only an invited peer" };
+    output.note(&format!("note: {who} receives a copy of {names}; --private keeps it here"));
+    if is_public && manifest.admission != Admission::Open {
+        output.note(&format!("warning: an invitation is needed only to train in this session. To require one for reading too, {}", remedy_for_readers(request, manifest)));
+    }
     if request.privacy.is_some() {
         output.note(
             "warning: --privacy-budget adds noise to updates only, and does not protect data that is shared",
         );
     }
     Ok(())
+}
+
+fn remedy_for_readers(request: &Request, manifest: &Manifest) -> &'static str {
+    match &request.source {
+        _ if !manifest.features().extensions => "use the newest rules",
+        Source::Manifest(_) => "add a table [extensions.invited_readers] with `value = true` to the manifest",
+        _ => "pass --committee sole-voter",
+    }
 }

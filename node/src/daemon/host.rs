@@ -136,6 +136,7 @@ impl Host {
         proxy: Option<Proxy>,
         output: Output,
     ) -> Result<Host, CommandError> {
+        typed.prepare_start(&config.node.dir, output)?;
         match OtherNode::find(&config.node.dir).await {
             Some(node) => node.check(&typed.settings, proxy.is_some(), output).map(|()| Host::Other(node)),
             None => Ok(Host::Own(Box::new(Foreground::start(config, proxy, output).await?))),

@@ -13,6 +13,7 @@ use crate::files;
 use crate::privacy::log::Logbook;
 use crate::privacy::{self, Budget, Unit};
 use crate::session::node::SessionOptions;
+use crate::session::readers::is_follower_ticket;
 use crate::store::{Folder, SessionFolder, StoreError};
 use crate::terminal::output::Output;
 
@@ -86,7 +87,7 @@ pub(crate) fn promise(
 }
 
 /// When a session is joined again, for example after its peers moved, reuses the stored options. It also
-/// keeps the old ticket if the new invitation has none.
+/// keeps the old ticket if the new invitation is only for following.
 pub(crate) fn joined_before(
     dir: &Path,
     typed: SettingsWithProxy,
@@ -97,10 +98,11 @@ pub(crate) fn joined_before(
     if !folder.exists() {
         return Ok((typed, invitation));
     }
-    let mut before = settings(&folder)?;
+    let mut before = SettingsWithProxy::of_session(dir, &folder)?;
     before.settings.contribute = None;
     let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
-    let ticket = invitation.ticket.clone().or_else(ticket);
+    let ticket =
+        invitation.ticket.clone().filter(|ticket| !is_follower_ticket(&folder, ticket)).or_else(ticket);
     Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
 }
 
@@ -177,7 +179,7 @@ mod tests {
         let folder = SessionFolder::at(dir.path());
         assert_eq!(settings(&folder).unwrap(), SettingsWithProxy::default());
         let typed = Settings { contribute: Some(false), up: "5Mbit".parse().ok(), ..Settings::default() };
-        let typed = SettingsWithProxy { settings: typed, proxy: None };
+        let typed = SettingsWithProxy::from(typed);
         keep(&folder, &typed, Some("driftless1-x\n")).unwrap();
         assert_eq!(settings(&folder).unwrap(), typed);
         std::fs::write(dir.path().join(OPTIONS), "follow = true").unwrap();

@@ -86,7 +86,8 @@ impl Requirements {
             return unmet("--expect-creator", format!("it was created by {creator}, not by {expected}"));
         }
         if self.closed && !charter.is_closed() {
-            return unmet("--require-closed", "any peer that connects can fetch its updates".into());
+            let who = if charter.features.is_public() { "connects" } else { "was ever invited" };
+            return unmet("--require-closed", format!("any peer that {who} can fetch its updates"));
         }
         if self.secure_aggregation && !charter.is_masked() {
             return unmet("--require-secure-aggregation", "other peers see each site's update".into());

@@ -6,6 +6,7 @@ pub(crate) mod admissions;
 pub mod driver;
 pub(crate) mod left_out;
 pub mod node;
+pub(crate) mod readers;
 #[doc(hidden)]
 pub mod slow_line;
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 //! DIR/lock                  holds the pid of the process that uses the folder
 //! DIR/node.sock             local socket; if its path is too long, DIR/socket names another
 //! DIR/config.toml
+//! DIR/network.toml
 //! DIR/limits.toml           what `driftless set` has set
 //! DIR/usage.json            this month's traffic and today's disk writes
 //! DIR/dashboard.json        the dashboard's port and token

@@ -48,7 +48,7 @@ pub(crate) async fn run(
         let sessions = chosen.map_or_else(|| folder.sessions(), |session| Ok(vec![session]))?;
         sessions.iter().try_for_each(|session| network.keep_tensorboard(session))?;
     }
-    let (settings, proxy, json) = (typed.settings, typed.proxy, output.is_json());
-    let options = daemon::Options { settings, session, wait, keep_serving, json, proxy, folder_moved };
+    let (settings, proxy, stun, json) = (typed.settings, typed.proxy, typed.stun, output.is_json());
+    let options = daemon::Options { settings, session, wait, keep_serving, json, proxy, stun, folder_moved };
     daemon::run(dir, options, std::future::pending()).await
 }

@@ -146,6 +146,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "outer_gain",
         "full_work",
         "planned_link",
+        "invited_readers",
         "class_shares",
         "statistics",
         "forwarding",

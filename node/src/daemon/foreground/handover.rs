@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::{Foreground, Opening};
 use crate::daemon::download::{download, inspect};
 use crate::daemon::local_socket::{Handover, Request, Verb};
-use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
 use crate::offline;
 use crate::session::node::{Node, Reading};
@@ -77,9 +77,9 @@ impl Foreground {
 }
 
 fn settings_of(handover: &Handover) -> Result<SettingsWithProxy, CommandError> {
-    let settings =
+    let settings: Settings =
         toml::from_str(&handover.settings).map_err(|error| CommandError::Failed(error.to_string()))?;
-    Ok(SettingsWithProxy { settings, proxy: None })
+    Ok(settings.into())
 }
 
 /// Downloads a session, and returns the notes for the user.

@@ -1,8 +1,9 @@
 //! A node's settings: as stored in a file (`Settings`) and resolved (`Config`).
 //!
-//! The order of precedence is the command line, the session's stored options, `driftless set`, `DIR/config.toml`, and the
-//! default. The environment supplies only the location of the data folder.
+//! The order of precedence is the command line, the session's stored options or the node's network settings, `driftless set`,
+//! `DIR/config.toml`, and the default. The environment supplies only the location of the data folder.
 
+mod network;
 mod proxy;
 #[cfg(test)]
 mod tests;
@@ -187,7 +188,10 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     with_defaults(dir, settings)
 }
 
-fn with_defaults(dir: PathBuf, settings: Settings) -> Result<Config, ConfigError> {
+fn with_defaults(dir: PathBuf, mut settings: Settings) -> Result<Config, ConfigError> {
+    settings.listen.retain(|text| text != network::AUTO);
+    settings.advertise.retain(|text| text != network::NONE);
+    settings.bootstrap.retain(|text| text != network::NONE);
     if let Some(Device::Gpu(adapter)) = &settings.device {
         adapter.find()?;
     }

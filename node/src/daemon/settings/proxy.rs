@@ -1,4 +1,4 @@
-//! The value of `--proxy`. It may contain a password, so it is written only to the session's private options file.
+//! The settings beside the released ones. The value of `--proxy` may contain a password, so it is written only to a private file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, Deserializer};
 
+use super::network::NONE;
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
 use crate::control::{InvalidProxy, Proxy};
 use crate::creation::hub::Hub;
@@ -18,33 +19,47 @@ pub(crate) struct SettingsWithProxy {
     #[serde(flatten)]
     pub settings: Settings,
     pub proxy: Option<ProxySetting>,
+    /// A STUN server, or `none` to override a stored one.
+    pub stun: Option<String>,
+}
+
+impl From<Settings> for SettingsWithProxy {
+    fn from(settings: Settings) -> SettingsWithProxy {
+        SettingsWithProxy { settings, ..SettingsWithProxy::default() }
+    }
 }
 
 impl SettingsWithProxy {
     /// Reads a TOML file; a missing file gives the defaults.
     pub(crate) fn read(path: &Path) -> Result<SettingsWithProxy, ConfigError> {
         #[derive(Deserialize)]
-        struct OnlyProxy {
+        struct Added {
             proxy: Option<ProxySetting>,
+            stun: Option<String>,
         }
         // A flattened `Settings` would accept unknown keys, and its errors would have no line numbers.
         read_toml(path, |text| {
-            let OnlyProxy { proxy } = toml::from_str(text)?;
+            let Added { proxy, stun } = toml::from_str(text)?;
             let mut table = DeTable::parse(text)?;
             table.get_mut().remove("proxy");
-            Ok(SettingsWithProxy { settings: Settings::deserialize(Deserializer::from(table))?, proxy })
+            table.get_mut().remove("stun");
+            Ok(SettingsWithProxy { settings: Settings::deserialize(Deserializer::from(table))?, proxy, stun })
         })
     }
 
     /// Fills unset settings from `other`.
     pub(crate) fn or(self, other: SettingsWithProxy) -> SettingsWithProxy {
-        SettingsWithProxy { settings: self.settings.or(other.settings), proxy: self.proxy.or(other.proxy) }
+        SettingsWithProxy {
+            settings: self.settings.or(other.settings),
+            proxy: self.proxy.or(other.proxy),
+            stun: self.stun.or(other.stun),
+        }
     }
 
-    /// Fills unset settings from the data folder's limits and `config.toml`.
+    /// Fills unset settings from the data folder's network settings, limits and `config.toml`.
     pub(crate) fn or_those_of(&self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
-        let limits = SettingsWithProxy { settings: Limits::read(dir)?.settings(), proxy: None };
-        Ok(self.clone().or(limits).or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?))
+        let limits = Limits::read(dir)?.settings().into();
+        Ok(self.clone().or_remembered(dir)?.or(limits).or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?))
     }
 
     /// A client of the Hugging Face Hub with this proxy, or else that of the data folder.
@@ -90,7 +105,7 @@ impl TryFrom<String> for ProxySetting {
     type Error = InvalidProxy;
 
     fn try_from(text: String) -> Result<ProxySetting, InvalidProxy> {
-        let proxy = if text == "none" { None } else { Some(text.parse()?) };
+        let proxy = if text == NONE { None } else { Some(text.parse()?) };
         Ok(ProxySetting { text, proxy })
     }
 }
@@ -98,6 +113,16 @@ impl TryFrom<String> for ProxySetting {
 impl From<ProxySetting> for String {
     fn from(setting: ProxySetting) -> String {
         setting.text
+    }
+}
+
+/// The URL without its password.
+impl fmt::Display for ProxySetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.proxy {
+            Some(proxy) => write!(f, "{proxy}"),
+            None => f.write_str(NONE),
+        }
     }
 }
 
@@ -113,7 +138,11 @@ mod tests {
 
     fn typed(url: &str) -> Result<SettingsWithProxy, InvalidProxy> {
         let proxy = Some(ProxySetting::try_from(url.to_owned())?);
-        Ok(SettingsWithProxy { settings: Settings { threads: Some(3), ..Settings::default() }, proxy })
+        Ok(SettingsWithProxy {
+            settings: Settings { threads: Some(3), ..Settings::default() },
+            proxy,
+            stun: None,
+        })
     }
 
     #[test]

@@ -47,6 +47,7 @@ impl Driver {
         // The peer may return from a new address long before the data plane notices that the old one is dead.
         self.parts.plane.forget_before(&peer, Instant::now());
         self.addresses.disconnected(peer);
+        self.parts.members.disconnected(&peer);
         self.feed(Input::Disconnected(peer));
     }
 
@@ -67,12 +68,14 @@ impl Driver {
                 tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
             }
             Ok(Message::Show(shown)) => {
-                if self.parts.members.invite(from, &shown) && !self.addresses.has_greeted(&from) {
+                let is_valid = self.parts.members.invite(from, &shown, &self.session.state().control);
+                // In other sessions a hello follows, which is answered.
+                if is_valid && self.parts.members.is_closed() && !self.addresses.has_greeted(&from) {
                     self.greet(from);
                 }
             }
             Ok(_) if !self.parts.members.hears(&from) => {
-                tracing::debug!(from = %from.short(), "ignoring a non-member's message in a closed session");
+                tracing::debug!(from = %from.short(), "ignoring the message of a peer without an invitation");
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
             Ok(Message::Validation(metrics)) => self.validation_received(from, metrics),

@@ -9,10 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use driftless_protocol::agreed::block::{Admittance, Height};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::{Hash, PeerKey};
 
 use crate::session::admissions::Admissions;
+use crate::session::readers::Readers;
 
 /// Shared between the driver, which knows the state, and the data plane, which asks.
 #[derive(Debug)]
@@ -24,8 +26,10 @@ pub(crate) struct Members {
     contributors: usize,
     /// Whether peers without a seat download results from each other.
     has_swarm: bool,
-    /// Only a closed session checks the invitations of all peers; any other is open to every peer.
+    /// Whether every peer needs an invitation that is still valid.
     is_closed: bool,
+    /// Present if the session is neither closed nor public.
+    readers: Option<Readers>,
     /// Present if the session has revocations.
     admissions: Option<Arc<Admissions>>,
     inner: Mutex<Inner>,
@@ -54,7 +58,12 @@ struct Taken {
 
 impl Members {
     /// Starts with the members and voters of `state`, the state after block `head`.
-    pub fn new(charter: &Charter, state: &State, head: Hash, admissions: Option<Arc<Admissions>>) -> Members {
+    pub fn new(
+        charter: &Arc<Charter>,
+        state: &State,
+        head: Hash,
+        admissions: Option<Arc<Admissions>>,
+    ) -> Members {
         let method = &charter.manifest.method;
         // A method may use one blob length for a member's first contribution and another for later ones.
         let fast = charter.features.fast_rounds.map(|fast| fast.update);
@@ -78,6 +87,7 @@ impl Members {
             contributors,
             has_swarm: charter.manifest.combine.encoding().is_some(),
             is_closed: charter.is_closed(),
+            readers: Readers::new(charter),
             admissions,
             inner: Mutex::new(inner),
         }
@@ -111,7 +121,11 @@ impl Members {
 
     /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
-        self.admissions().is_none_or(|admissions| self.knows(peer) || admissions.includes(peer))
+        self.knows(peer)
+            || match &self.readers {
+                Some(readers) => readers.includes(peer),
+                None => self.admissions().is_none_or(|admissions| admissions.includes(peer)),
+            }
     }
 
     /// Whether peers without a seat, followers included, download results from each other.
@@ -130,8 +144,16 @@ impl Members {
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
-    pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
-        self.admissions().is_none_or(|admissions| admissions.admit(peer, shown))
+    pub fn invite(&self, peer: PeerKey, shown: &Admittance, control: &ControlPage) -> bool {
+        match &self.readers {
+            Some(readers) => readers.admit(peer, shown, control),
+            None => self.admissions().is_none_or(|admissions| admissions.admit(peer, shown)),
+        }
+    }
+
+    /// Frees a disconnected reader's place if it is needed.
+    pub fn disconnected(&self, peer: &PeerKey) {
+        self.readers.iter().for_each(|readers| readers.disconnected(peer));
     }
 
     /// Whether this peer is a member or a voter.
@@ -186,7 +208,7 @@ fn known(state: &State) -> BTreeSet<PeerKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use driftless_protocol::agreed::membership::{ControlPage, LeaseRules};
+    use driftless_protocol::agreed::membership::LeaseRules;
     use driftless_protocol::basics::identity::Signer;
 
     fn state(height: Height, seats: Vec<PeerKey>) -> State {
@@ -207,6 +229,7 @@ mod tests {
         let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
             is_closed: false,
+            readers: None,
             admissions: None,
             has_swarm: false,
             lengths: [100, 40].into(),

@@ -131,11 +131,11 @@ impl Driver {
     /// Tells a connected peer that this one is in the session.
     pub(super) fn greet(&mut self, peer: PeerKey) {
         let known = self.addresses.greeted_by.contains(&peer);
-        // In a closed session, a peer first presents its invitation, and sends nothing else to non-members.
-        let shown = self.parts.admittance.as_ref().filter(|_| self.parts.members.is_closed());
+        // Unless the session is public, a peer first presents its ticket. In a closed one it sends nothing else to non-members.
+        let shown = self.parts.admittance.as_ref().filter(|_| !self.parts.charter.features.is_public());
         let shown = shown.map(|admittance| Message::Show(admittance.clone()));
-        let hello =
-            self.parts.members.hears(&peer).then(|| Message::Hello { data: (self.parts.hello)(), known });
+        let may_greet = !self.parts.members.is_closed() || self.parts.members.hears(&peer);
+        let hello = may_greet.then(|| Message::Hello { data: (self.parts.hello)(), known });
         let session = self.session_id();
         for message in shown.into_iter().chain(hello) {
             if let Err(error) = self.parts.control.send(session, peer, message.to_bytes()) {

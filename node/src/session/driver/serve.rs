@@ -19,14 +19,14 @@ impl Driver {
             Err(error) => return tracing::debug!(from = %from.short(), %error, "ignoring an invalid request"),
         };
         let shows = match &question {
-            Message::Show(shown) => self.parts.members.invite(from, shown),
+            Message::Show(shown) => self.parts.members.invite(from, shown, &self.session.state().control),
             _ => false,
         };
         if !self.parts.members.hears(&from) {
             reply.send(Message::Refused.to_bytes());
             return;
         }
-        if shows {
+        if shows && self.parts.members.is_closed() {
             self.greet(from);
         }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());

@@ -12,16 +12,17 @@ use super::{Node, NodeError};
 use crate::bandwidth::Caps;
 use crate::session::admissions::{InvitationBook, InvitationOptions};
 use crate::session::driver::SessionStatus;
+use crate::session::readers::follower_ticket;
 use crate::session::wait::Scene;
 
 /// The serial number of the ticket with which a session's creator rejoins. No invitation has it, so it is never revoked.
 pub(super) const OWN_SERIAL: u64 = u64::MAX;
 
 impl Node {
-    /// An invitation to a session of this folder, with a ticket if this peer issues them.
+    /// An invitation to a session of this folder, which allows training if this peer may invite.
     pub fn invitation(&self, session: Hash, status: &SessionStatus) -> Result<Invitation, NodeError> {
         if !status.status.invites {
-            return Ok(self.invitation_with(None, session, status));
+            return Ok(self.invitation_with(follower_ticket(&self.charter(session)?), session, status));
         }
         let folder = self.inner.folder.session(session);
         let mut ticket = Ticket::issue(&self.inner.signer, session, status.status.height);

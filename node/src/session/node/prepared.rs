@@ -22,6 +22,7 @@ use crate::engine::check_size;
 use crate::engine::device::Compute;
 use crate::privacy::Site;
 use crate::session::driver::Shards;
+use crate::session::readers::member_ticket;
 use crate::store::thread::Sweep;
 use crate::store::{Options as StoreOptions, SessionFolder, SessionStore};
 
@@ -86,7 +87,7 @@ impl SessionSeed {
             // A candidate must be dialable, which is known only once a peer has dialled it.
             stand: if options.stand { None } else { Some(false) },
             invited: options.invited.clone(),
-            ticket: options.ticket.clone(),
+            ticket: member_ticket(&self.charter, options.ticket.as_ref()),
             keep_history: options.keep_history,
             checkpoint_every: options.checkpoint_every,
             writes_per_day: options.writes_per_day,

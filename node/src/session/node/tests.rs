@@ -10,7 +10,8 @@ use driftless_protocol::agreed::circle::Cipher;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DataFile, DeadlineBounds, Manifest, SignedManifest, TABLE_RULES, Training,
+    Admission, Data, DataFile, DeadlineBounds, EXTENSIBLE_RULES, Manifest, SignedManifest, TABLE_RULES,
+    Training,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::basics::time::Span;
@@ -26,6 +27,7 @@ use crate::bandwidth::Caps;
 use crate::blobs::{BlobStore, DataPlane, Hooks, Source, Welcome};
 use crate::engine::device::Compute;
 use crate::session::driver::NetEvent;
+use crate::session::readers::follower_ticket;
 use crate::store::Folder;
 
 const TEXT: &[u8] = driftless_compute::TINY_SHAKESPEARE;
@@ -137,7 +139,7 @@ async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
     }
 }
 
-/// A private session whose only member is its creator.
+/// A session whose only member is its creator.
 struct Ward {
     creator: Peer,
     signer: Signer,
@@ -147,19 +149,23 @@ struct Ward {
 }
 
 async fn create_ward(folder: &Path) -> Ward {
+    create(folder, |manifest, key| {
+        (manifest.rules, manifest.committee) = (TABLE_RULES, Committee::Steward { key });
+        manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };
+    })
+    .await
+}
+
+/// `adjust` gets the manifest and the creator's key.
+async fn create(folder: &Path, adjust: fn(&mut Manifest, PeerKey)) -> Ward {
     let text = folder.join("text");
     std::fs::write(&text, TEXT).unwrap();
     let dir = folder.join("founder");
     let signer = Folder::create(&dir).unwrap().identity_or_new().unwrap();
     let key = signer.key();
-    let manifest = Manifest {
-        rules: TABLE_RULES,
-        committee: Committee::Steward { key },
-        admission: Admission::Invitation { issuer: key },
-        data: Data::Private { max_tokens_per_slot: 1 << 20 },
-        stop_at: None,
-        ..manifest(vec![key], 1 << 20)
-    };
+    let admission = Admission::Invitation { issuer: key };
+    let mut manifest = Manifest { admission, stop_at: None, ..manifest(vec![key], 1 << 20) };
+    adjust(&mut manifest, key);
     let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
     let manifest = SignedManifest::seal(Manifest { genesis, ..manifest }, &signer).unwrap();
     let creator = start(dir).await;
@@ -177,6 +183,18 @@ async fn non_member_of(ward: &Ward, folder: &Path) -> Peer {
     let mut connected = non_member.node.inner.router.connected();
     connected.wait_for(|peers| peers.contains_key(&key)).await.unwrap();
     non_member
+}
+
+/// A data plane with the key of `peer`, and the address of the creator's.
+fn data_plane(peer: &Peer, creator: &Peer) -> (DataPlane, Source) {
+    let store = Arc::new(BlobStore::open(peer.node.folder().path().join("blobs")).unwrap());
+    let hooks = Hooks { welcome: Arc::new(|_| Welcome::No), accept: Arc::new(|_, _, _| false) };
+    let seed = peer.node.inner.seed;
+    let (plane, _events) =
+        DataPlane::bind("127.0.0.1:0".parse().unwrap(), seed, store, Caps::default(), hooks).unwrap();
+    let ports = creator.node.inner.data_ports.taken().borrow().clone();
+    let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
+    (plane, Source { peer: creator.node.key(), addresses })
 }
 
 /// Gossip travels through non-members, so it is encrypted, and the key changes after each revocation.
@@ -255,14 +273,7 @@ async fn a_closed_session_answers_only_invited_peers() {
     for question in &questions {
         assert_eq!(ask(question).await, Message::Refused, "{question:?}");
     }
-    let store = Arc::new(BlobStore::open(folder.path().join("blobs")).unwrap());
-    let hooks = Hooks { welcome: Arc::new(|_| Welcome::No), accept: Arc::new(|_, _, _| false) };
-    let seed = non_member.node.inner.seed;
-    let (plane, _events) =
-        DataPlane::bind("127.0.0.1:0".parse().unwrap(), seed, store, Caps::default(), hooks).unwrap();
-    let ports = creator.node.inner.data_ports.taken().borrow().clone();
-    let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
-    let source = Source { peer: key, addresses };
+    let (plane, source) = data_plane(&non_member, &creator);
     assert!(
         plane.fetch(blob.0, blob.1, vec![source.clone()]).await.is_err(),
         "a site's update was served to a non-member"
@@ -276,4 +287,92 @@ async fn a_closed_session_answers_only_invited_peers() {
     drop(running);
     non_member.node.shutdown().await;
     creator.node.shutdown().await;
+}
+
+async fn create_invited(folder: &Path) -> Ward {
+    create(folder, |manifest, founder| {
+        (manifest.rules, manifest.committee) = (EXTENSIBLE_RULES, Committee::Elected { founder });
+        let mut extensions = manifest.extensions();
+        (extensions.invited_readers, extensions.owner) = (true, Some(founder));
+        manifest.set_extensions(extensions);
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invited_session_gives_nothing_to_a_peer_that_has_only_its_address() {
+    let folder = tempfile::tempdir().unwrap();
+    let ward = create_invited(folder.path()).await;
+    let (non_member, session) = (non_member_of(&ward, folder.path()).await, ward.session);
+    let (control, own) = (&non_member.node.inner.control, non_member.node.key());
+    let charter = Charter::new(ward.manifest.manifest().clone()).unwrap();
+    let mut events = non_member.node.inner.router.attach(session).await;
+    control.join_session(session).await;
+    let hello = Message::Hello { data: Vec::new(), known: false };
+    control.send(session, ward.signer.key(), hello.to_bytes()).unwrap();
+    let (mut overheard, mut has_gossip) = (None, false);
+    while overheard.is_none() || !has_gossip {
+        let NetEvent::Message { bytes, gossip, .. } = events.recv().await.unwrap() else { continue };
+        match Message::from_bytes(&bytes) {
+            Err(_) if gossip.is_some() => has_gossip = Cipher::new(&charter, None).open(&bytes).is_some(),
+            Ok(shown @ Message::Show(_)) => overheard = Some(shown),
+            other => assert!(matches!(other, Ok(Message::Hello { .. })), "{other:?}"),
+        }
+    }
+
+    let ask = async |question: &Message| {
+        let reply = control.request(session, ward.signer.key(), question.to_bytes()).await.unwrap();
+        Message::from_reply_bytes(&reply).unwrap()
+    };
+    let show = |ticket: Ticket| Message::Show(ticket.admit(session, own));
+    for question in [
+        overheard.unwrap(),
+        show(Ticket::issue(non_member.node.signer(), session, 0)),
+        show(Ticket::issue_to(Guest::Key(PeerKey([7; 32])), &ward.signer, session, 1)),
+        hello,
+        Message::GetManifest,
+        Message::GetBlocks { from: 1 },
+        Message::GetSnapshot { since: 0 },
+        Message::GetPeers,
+    ] {
+        assert_eq!(ask(&question).await, Message::Refused, "{question:?}");
+    }
+    let (plane, source) = data_plane(&non_member, &ward.creator);
+    let dataset = || plane.fetch(Hash::of(TEXT), TEXT.len() as u64, vec![source.clone()]);
+    assert!(dataset().await.is_err());
+
+    assert!(matches!(ask(&show(follower_ticket(&charter).unwrap())).await, Message::Hello { .. }));
+    dataset().await.unwrap();
+    drop(ward.running);
+    non_member.node.shutdown().await;
+    ward.creator.node.shutdown().await;
+}
+
+/// A joiner took any peer that answered its hello for a source. That peer learned the files' hashes, and could fetch them back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joiner_exchanges_files_only_with_peers_that_have_the_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let ward = create_invited(folder.path()).await;
+    let (joiner, other) =
+        (start(folder.path().join("joiner")).await, start(folder.path().join("other")).await);
+    let mut events = other.node.inner.router.attach(ward.session).await;
+    other.node.inner.control.dial(joiner.address.clone(), None);
+    joiner.node.inner.router.connected().wait_for(|peers| !peers.is_empty()).await.unwrap();
+    let answering = async {
+        while let Some(event) = events.recv().await {
+            let NetEvent::Request { bytes, reply, .. } = event else { continue };
+            assert_eq!(Message::from_bytes(&bytes).unwrap(), Message::GetManifest);
+            reply.send(Message::Hello { data: Vec::new(), known: true }.to_bytes());
+        }
+    };
+    let invitation = ward.creator.node.invitation(ward.session, &ward.running.status.borrow()).unwrap();
+    let mut progress = drop;
+    tokio::select! {
+        joined = joiner.node.join(&invitation, Vec::new(), Caps::default(), &mut progress) => assert_eq!(joined.unwrap(), ward.session),
+        () = answering => unreachable!("the other node is still running"),
+    }
+    drop(ward.running);
+    for peer in [joiner, other, ward.creator] {
+        peer.node.shutdown().await;
+    }
 }

@@ -213,7 +213,7 @@ fn declaration_line(sent: &Sent<Declared>) -> String {
 fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>) -> String {
     let count = record.updates.len();
     let counted = record.updates.iter().filter(|update| update.block.is_some()).count();
-    let to = if charter.is_closed() { "members and invited peers" } else { "any peer" };
+    let to = if charter.features.is_public() { "any peer" } else { "members and invited peers" };
     let noise = ledger.map_or("differential privacy was not used".into(), ToString::to_string);
     let mut text =
         format!("{count} updates ({}, {counted} counted) could be downloaded by {to}; {noise}.", bytes(all));

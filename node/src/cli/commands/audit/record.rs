@@ -98,7 +98,10 @@ impl Record {
             );
         }
         if !charter.is_closed() {
-            record.gap("open", "the session is open, so peers that only fetched from it are unknown".into());
+            record.gap(
+                "open",
+                "the session is not closed, so peers that only fetched from it are unknown".into(),
+            );
         } else if record.members.len() > 1 || !record.updates.is_empty() {
             let text = "followers that never connected to this site are unknown, and can get its updates from other members";
             record.gap("other_followers", text.into());

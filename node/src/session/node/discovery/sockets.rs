@@ -2,9 +2,11 @@
 //!
 //! Only binding a port shows that it is free: after a mere probe, another program could take it.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
 use rand::TryRng;
@@ -23,6 +25,23 @@ use crate::store::Folder;
 const PORTS: Range<u16> = 20_000..32_000;
 /// How many random ports are tried before the system chooses one.
 const TRIES: usize = 64;
+/// QUIC holds a socket while its connections drain. A port that is in use for longer after a shutdown is another program's.
+const DRAINING: Duration = Duration::from_secs(60);
+
+/// The port that this process chose, and when it was last opened or closed. Its invitations contain it, so it outlasts pauses.
+#[derive(Default)]
+pub(crate) struct ChosenPort(Mutex<Option<(u16, Instant)>>);
+
+impl ChosenPort {
+    /// Records that the node has been shut down.
+    pub(crate) fn closed(&self) {
+        self.lock().iter_mut().for_each(|(_, at)| *at = Instant::now());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(u16, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The running control plane and the ports of the data planes.
 pub(crate) struct Sockets {
@@ -35,6 +54,7 @@ impl Sockets {
     /// Binds both planes; `config.listen` is replaced. Call it under the folder's lock.
     pub(crate) async fn open(
         listen: Listen,
+        chosen: &ChosenPort,
         folder: &Folder,
         config: &ControlConfig,
     ) -> Result<Sockets, NodeError> {
@@ -42,7 +62,7 @@ impl Sockets {
             Listen::At { control, data } => Sockets::at(control, data, config).await,
             Listen::Kept(ip) => {
                 let random = std::iter::repeat_with(random_port).take(TRIES).flatten().collect();
-                Sockets::on_kept_port(ip, random, folder, config).await
+                Sockets::on_kept_port(ip, random, chosen, folder, config).await
             }
         }
     }
@@ -63,19 +83,31 @@ impl Sockets {
         Ok(Sockets { control, events, data_ports: DataPorts::none() })
     }
 
-    /// Binds the folder's port, else the first of `others` that is free. A folder without a port keeps that one.
+    /// Binds the port from before a pause, else the folder's, else the first of `others` that is free. A folder without a port
+    /// keeps that one. It fails while the node's own sockets may still hold the port, and the caller tries again.
     async fn on_kept_port(
         ip: IpAddr,
         others: Vec<u16>,
+        chosen: &ChosenPort,
         folder: &Folder,
         config: &ControlConfig,
     ) -> Result<Sockets, NodeError> {
-        let kept = folder.port()?;
+        let (kept, before) = (folder.port()?, *chosen.lock());
+        let is_draining = before.is_some_and(|(_, closed)| closed.elapsed() < DRAINING);
+        let ports = before.map(|(port, _)| port).into_iter().chain(kept).chain(others);
         let at = |port| SocketAddr::new(ip, port);
         // The data plane needs the next port.
-        for port in kept.into_iter().chain(others).filter(|port| (1..u16::MAX).contains(port)) {
+        for port in ports.filter(|port| (1..u16::MAX).contains(port)) {
             let sockets = match Sockets::at(both(at(port)), at(port + 1), config).await {
-                Err(error) if is_about_the_port(&error) => continue,
+                Err(NodeError::Control(ControlError::PortInUse { address })) if is_draining => {
+                    let reason = "the connections from before the pause may still be closing";
+                    return Err(ControlError::Listen {
+                        address,
+                        source: io::Error::new(ErrorKind::AddrInUse, reason),
+                    }
+                    .into());
+                }
+                Err(error) if is_about_the_port(&error) && !is_draining => continue,
                 opened => opened?,
             };
             match kept {
@@ -86,6 +118,7 @@ impl Sockets {
                      {kept} will not work until it is free and the node is restarted"
                 ),
             }
+            *chosen.lock() = Some((port, Instant::now()));
             return Ok(sockets);
         }
         Sockets::at(both(at(0)), at(0), config).await
@@ -138,6 +171,10 @@ mod tests {
         ControlConfig::loopback([1; 32])
     }
 
+    async fn open(chosen: &ChosenPort, folder: &Folder) -> Result<Sockets, NodeError> {
+        Sockets::open(Listen::Kept(LOOPBACK), chosen, folder, &config()).await
+    }
+
     /// Closes the sockets and returns the control plane's port.
     async fn close(sockets: Sockets) -> u16 {
         let port = sockets.data_ports.take().unwrap().address().port() - 1;
@@ -151,14 +188,31 @@ mod tests {
     async fn a_folder_keeps_its_port_and_uses_another_while_that_is_taken() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::create(dir.path()).unwrap();
-        let port =
-            async || close(Sockets::open(Listen::Kept(LOOPBACK), &folder, &config()).await.unwrap()).await;
+        let port = async || close(open(&ChosenPort::default(), &folder).await.unwrap()).await;
         let kept = port().await;
         assert_eq!(port().await, kept);
         let taken = UdpSocket::bind((LOOPBACK, kept + 1)).unwrap();
         assert_ne!(port().await, kept);
         drop(taken);
         assert_eq!(port().await, kept, "it is free again");
+    }
+
+    /// After a short pause, a node took its own draining sockets for another program's, and moved to another port.
+    #[tokio::test]
+    async fn after_a_pause_a_node_waits_for_its_port_but_not_for_ever() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, chosen) = (Folder::create(dir.path()).unwrap(), ChosenPort::default());
+        let port = close(open(&chosen, &folder).await.unwrap()).await;
+        for held in [port, port + 1] {
+            let draining = UdpSocket::bind((LOOPBACK, held)).unwrap();
+            chosen.closed();
+            assert!(open(&chosen, &folder).await.is_err());
+            drop(draining);
+            assert_eq!(close(open(&chosen, &folder).await.unwrap()).await, port);
+        }
+        let _taken = UdpSocket::bind((LOOPBACK, port)).unwrap();
+        *chosen.lock() = Some((port, Instant::now() - DRAINING));
+        assert_ne!(close(open(&chosen, &folder).await.unwrap()).await, port);
     }
 
     #[tokio::test]
@@ -170,7 +224,10 @@ mod tests {
         let [quic_port, data_port] = [&quic, &data].map(|socket| socket.local_addr().unwrap().port());
         let taken = [quic_port, tcp.local_addr().unwrap().port(), data_port - 1];
         let ports = taken.into_iter().chain(std::iter::repeat_with(random_port).take(TRIES).flatten());
-        let sockets = Sockets::on_kept_port(LOOPBACK, ports.collect(), &folder, &config()).await.unwrap();
+        let sockets =
+            Sockets::on_kept_port(LOOPBACK, ports.collect(), &ChosenPort::default(), &folder, &config())
+                .await
+                .unwrap();
         let port = close(sockets).await;
         assert!(!taken.contains(&port), "{port}");
         assert_eq!(folder.port().unwrap(), Some(port));
@@ -181,7 +238,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::create(dir.path()).unwrap();
         std::fs::write(dir.path().join("port"), "70000").unwrap();
-        let opened = Sockets::open(Listen::Kept(LOOPBACK), &folder, &config()).await;
+        let opened = open(&ChosenPort::default(), &folder).await;
         let error = opened.map(drop).unwrap_err().to_string();
         assert!(error.contains("port") && error.contains("70000"), "{error}");
     }

@@ -14,6 +14,7 @@ use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::JoinProgress;
@@ -142,8 +143,8 @@ impl Node {
         let Download { invitation, mut peer, caps, progress, outage } = download;
         let session = invitation.session;
         // A peer behind NAT may have to open the connection itself.
-        let connected = self.inner.router.connected();
-        let welcome = move |peer| match connected.borrow().contains_key(&peer) {
+        let (holders, known) = watch::channel(BTreeSet::new());
+        let welcome = move |peer: PeerKey| match known.borrow().contains(&peer) {
             true => Welcome::Stranger,
             false => Welcome::No,
         };
@@ -159,7 +160,9 @@ impl Node {
         let mut fruitless = 0;
         loop {
             let (before, next_attempt) = ((files.arrived, files.missing.len()), Instant::now() + PAUSE);
-            let failure = match self.sources(session, peer, &self.data_addresses(&plane)()).await {
+            let peers = self.manifest_holders(invitation, peer).await;
+            holders.send_replace(peers.iter().copied().collect());
+            let failure = match self.sources(session, &peers, &self.data_addresses(&plane)()).await {
                 Ok(sources) => match files.fetch(&plane, sources, progress).await {
                     Ok(()) => break,
                     Err((index, error @ FetchError::NoSource { .. })) => {
@@ -227,12 +230,24 @@ impl Node {
             connected.wait_for(|connected| peers.iter().all(|one| connected.contains_key(&one.peer))).await;
     }
 
-    /// The session's connected peers, starting with the one that sent the manifest.
-    async fn sources(&self, session: Hash, first: PeerKey, own: &[String]) -> Result<Vec<Source>, NodeError> {
-        let others: Vec<PeerKey> = self.inner.router.connected().borrow().keys().copied().collect();
-        let others = others.into_iter().filter(|peer| *peer != first);
-        let asked = std::iter::once(first).chain(others).take(SOURCES);
-        let answers = futures::future::join_all(asked.map(|peer| self.source(session, peer, own))).await;
+    /// The connected peers that can send the manifest, starting with the one that did. No other may learn the files' hashes, or
+    /// fetch from this peer.
+    async fn manifest_holders(&self, invitation: &Invitation, first: PeerKey) -> Vec<PeerKey> {
+        let others = self.connected().into_iter().filter(|peer| *peer != first).take(SOURCES - 1);
+        let asked =
+            others.map(|peer| async move { self.ask_manifest(invitation, peer).await.ok()?.map(|_| peer) });
+        std::iter::once(first).chain(futures::future::join_all(asked).await.into_iter().flatten()).collect()
+    }
+
+    /// Where to fetch from these peers. It fails if none answers.
+    async fn sources(
+        &self,
+        session: Hash,
+        peers: &[PeerKey],
+        own: &[String],
+    ) -> Result<Vec<Source>, NodeError> {
+        let answers =
+            futures::future::join_all(peers.iter().map(|peer| self.source(session, *peer, own))).await;
         let (sources, errors): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
         match (sources.is_empty(), errors.into_iter().find_map(Result::err)) {
             (true, Some(reason)) => Err(NodeError::Fetch { what: "the data".into(), reason }),
@@ -256,7 +271,7 @@ impl Node {
 
 /// Repeats a request whose connection closed. A joiner dials every address of its invitation, and all connections but
 /// one are closed soon after, possibly with a request on them.
-async fn ask_until_delivered<F>(mut request: impl FnMut() -> F) -> Result<Vec<u8>, RequestError>
+pub(super) async fn ask_until_delivered<F>(mut request: impl FnMut() -> F) -> Result<Vec<u8>, RequestError>
 where
     F: Future<Output = Result<Vec<u8>, RequestError>>,
 {

@@ -19,7 +19,7 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
-use self::files::Download;
+use self::files::{Download, ask_until_delivered};
 use super::folder::{self, OWN_TEXTS};
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
@@ -27,6 +27,7 @@ use crate::blobs::BlobStore;
 use crate::control::RequestError;
 use crate::engine::check_size;
 use crate::engine::table::TableReader;
+use crate::session::readers::member_ticket;
 use crate::session::wait::Scene;
 use driftless_tables::preparation;
 
@@ -166,10 +167,11 @@ impl Node {
         progress(JoinProgress::Manifest { name: charter.manifest.name.clone(), parent });
         let scene = Scene::new(&charter, self.key(), caps);
         let issuer = charter.token_issuer().unwrap_or_default();
-        let contributes = |ticket: &Ticket| ticket.lets_contribute(charter.session, issuer, self.key());
-        if let Some((what, remedy)) =
-            scene.only_follows(&charter, invitation.ticket.as_ref().is_some_and(contributes))
-            && !self.inner.folder.session(session).has_no_data()
+        let contributes = |ticket: Ticket| ticket.lets_contribute(charter.session, issuer, self.key());
+        if let Some((what, remedy)) = scene.only_follows(
+            &charter,
+            member_ticket(&charter, invitation.ticket.as_ref()).is_some_and(contributes),
+        ) && !self.inner.folder.session(session).has_no_data()
         {
             progress(JoinProgress::OnlyFollows { what, remedy });
         }
@@ -357,11 +359,14 @@ impl Node {
         let session = invitation.session;
         let mut question = Message::GetManifest;
         loop {
-            let reply = match self.inner.control.request(session, peer, question.to_bytes()).await {
-                Ok(reply) => reply,
-                Err(RequestError::BadReply(reason)) => return Err(Wrong::Answer(reason)),
-                Err(_) => return Ok(None),
-            };
+            let reply =
+                match ask_until_delivered(|| self.inner.control.request(session, peer, question.to_bytes()))
+                    .await
+                {
+                    Ok(reply) => reply,
+                    Err(RequestError::BadReply(reason)) => return Err(Wrong::Answer(reason)),
+                    Err(_) => return Ok(None),
+                };
             let answer =
                 Message::from_reply_bytes(&reply).map_err(|error| Wrong::Answer(error.to_string()))?;
             question = match (answer, question, &invitation.ticket) {
@@ -373,7 +378,7 @@ impl Node {
                         error => Wrong::Answer(error.to_string()),
                     });
                 }
-                // A closed session answers only invited peers, so present the invitation and ask again.
+                // The session answers only invited peers, so present the invitation and ask again.
                 (Message::Refused, Message::GetManifest, Some(ticket)) => {
                     Message::Show(ticket.admit(session, self.key()))
                 }
