@@ -23,7 +23,7 @@ from long_needs import REMEDIES, is_met
 from long_parts import MAX_MINUTES, PARTS, Part
 from long_record import Result, group_of, verdict
 from manual_figures import claims, contradictions
-from needs import PYTHON, ROOT, TARGET
+from needs import PYTHON, ROOT, TARGET, use_network_tools
 
 
 def isolated(check: Callable[[], Findings], folder: Path, deadline: float) -> Findings:
@@ -167,6 +167,7 @@ def main() -> None:
                 sep="\n",
             )
         return
+    use_network_tools()
     missing = {
         need: [name for name in names if need in PARTS[name].needs.split()] for need in REMEDIES if not is_met(need)
     }

@@ -270,6 +270,7 @@ LINKS = {
     "household": "ping sixteen-peers beside-tcp short-queues two-nodes",
     "long-outage": "long-outage",
     "session": "session",
+    "relay": "relay",
 }
 LINK_FIGURES = (
     r"^(\w+): {ours} Mbit/s with (\S+%) loss, TCP \w+ {tcp}",
@@ -277,6 +278,7 @@ LINK_FIGURES = (
     r"^(\w+): {idle} ms when idle, {busy} ms",
     "^TwoNodes: {first} and {second} of",
     r"^(\w+): .* continued after {seconds} s",
+    r"^Relay: (\d+ at \d+ ms): {share}% of the cap arrives, and the relay sends at most {peak}%",
     "{lossy}% of the steps are counted, and {clean}% on",
 )
 LIMIT_FIGURES = ("^(.+): {peak} of the cap", "^(.+): {cpu}% of a core, {memory} MB", r"^height \d+: {final_size} MB")
@@ -291,6 +293,15 @@ NODES = {
         command("driftless-measure crowd", r"^a (\w+ \w+) {measured} kB per slot, planned {planned}"),
         "root ip tc",
     ),
+    **{
+        f"homes/{name}": Part(
+            "All 16 pairs of four kinds of home, and four homes that reach only the creator, follow the printed steps, "
+            "restart twice and end with one digest.",
+            command(f"driftless-measure homes {options}", r"^(\S+): trains after {seconds} s"),
+            "root ip nft conntrack miniupnpd turnserver /dev/net/tun",
+        )
+        for name, options in (("near", "--stun-first"), ("distant", "--rtt=200"))
+    },
     "late-friends": Part(
         "Three processes on slow links join late and are counted, and the session takes its planned time within 25%.",
         command("driftless-measure late-friends"),

@@ -5,13 +5,16 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 PYTHON = TARGET / "python/bin"
-# The UPnP daemon is only unpacked, since installing it would start it on the machine's real network.
-UPNP = TARGET / "miniupnpd"
+# The packages of these servers are only unpacked, since installing them would start them on the machine's real network.
+SERVERS = {"miniupnpd": "miniupnpd-nftables", "turnserver": "coturn"}
+UNPACKED = TARGET / "servers"
+TOOLS = {"ip": "iproute2", "nft": "nftables", "conntrack": "conntrack"}
 IS_LINUX = sys.platform == "linux"
 IS_CI = os.environ.get("CI", "").lower() not in ("", "0", "false")
 MIN_PYTHON = (3, 11)
@@ -47,18 +50,30 @@ def user_namespace() -> list[str]:
     return prefix if os.geteuid() != 0 and succeeds(*prefix, "unshare", "--net", "true") else []
 
 
+def is_usable(program: str) -> bool:
+    """An unpacked program lacks its libraries if the target folder was restored on another machine."""
+    path = shutil.which(program)
+    if path and Path(path).is_relative_to(UNPACKED):
+        return "not found" not in subprocess.run(["ldd", path], capture_output=True, text=True).stdout
+    return path is not None
+
+
+def use_network_tools() -> None:
+    """Adds the unpacked servers to the path, and the folders of the network tools, which an ordinary user's lacks."""
+    folders = [os.environ["PATH"], "/usr/sbin", "/sbin", UNPACKED / "usr/sbin", UNPACKED / "usr/bin"]
+    os.environ["PATH"] = os.pathsep.join(map(str, folders))
+
+
 def missing_packages() -> list[str]:
     """Debian's names for what the tests of the GPU engine and of test hosts need."""
     has_vulkan = glob.glob("/usr/share/vulkan/icd.d/lvp_icd*") or glob.glob("/dev/dri/renderD*")
-    programs = {"ip": "iproute2", "nft": "nftables", "miniupnpd": "miniupnpd-nftables"}
-    missing = [package for program, package in programs.items() if not shutil.which(program)]
+    missing = [package for program, package in (TOOLS | SERVERS).items() if not is_usable(program)]
     return missing if has_vulkan else [*missing, "mesa-vulkan-drivers", "libvulkan1"]
 
 
 def provide_packages() -> None:
     """Installs the missing packages as root, and names those that are still missing."""
-    # An ordinary user's path lacks the folders of the network tools.
-    os.environ["PATH"] = os.pathsep.join([os.environ["PATH"], "/usr/sbin", "/sbin", str(UPNP / "usr/sbin")])
+    use_network_tools()
     if (missing := missing_packages()) and os.geteuid() == 0 and shutil.which("apt-get"):
         print(f"test: some tests need {' '.join(missing)}", flush=True)
         if IS_CI or not sys.stdin.isatty() or input("Install them? [y/N] ").lower().startswith("y"):
@@ -70,9 +85,18 @@ def provide_packages() -> None:
 def install(packages: list[str]) -> None:
     """A failure is not fatal, since the tests that need a package are then listed as skipped."""
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    tools = [package for package in packages if package != "miniupnpd-nftables"]
+    servers = [package for package in packages if package in SERVERS.values()]
     subprocess.run(["apt-get", "update", "-qq"])
-    subprocess.run(["apt-get", "install", "-qqy", "--no-install-recommends", *tools], env=environment)
-    if tools != packages:
-        UPNP.mkdir(parents=True, exist_ok=True)
-        subprocess.run("apt-get download -qq miniupnpd-nftables && dpkg-deb -x *.deb .", shell=True, cwd=UPNP)
+    libraries = [library for server in servers for library in unpack(server)]
+    tools = [package for package in packages if package not in servers]
+    needed = ", ".join(tools + libraries)
+    subprocess.run(["apt-get", "satisfy", "-qqy", "--no-install-recommends", needed], env=environment)
+
+
+def unpack(package: str) -> list[str]:
+    """Unpacks a package without running its scripts, and returns the libraries that it depends on."""
+    UNPACKED.mkdir(parents=True, exist_ok=True)
+    script = 'apt-get download -qq "$1" && dpkg-deb --extract *.deb "$2" && dpkg-deb --field *.deb Depends'
+    with tempfile.TemporaryDirectory() as folder:
+        result = subprocess.run(["sh", "-c", script, "sh", package, UNPACKED], cwd=folder, stdout=subprocess.PIPE)
+    return [name for name in result.stdout.decode().strip().split(", ") if name.startswith("lib")]

@@ -36,39 +36,22 @@ fn a_peer_without_an_invitation_finds_open_sessions() {
     takes_part(joiner, listed["invitation"].as_str().unwrap(), &mut new);
 }
 
-/// Both peers are behind symmetric NAT, and the creator's router forwards ports through this protocol.
-fn makes_up_for_two_that_change_ports(by: Asked) {
+#[test]
+fn a_router_that_forwards_ports_by_pcp_makes_up_for_two_that_change_them() {
     let Some(internet) = Internet::permitted() else { return };
-    let public = internet.link(Families::V4).unwrap();
-    let at = public.ipv4().unwrap();
-    let _entry = Person::at(&public.end).leads_others("");
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
-    let _port_forwarding = match homes[0].forward_on_request(by) {
+    let _port_forwarding = match homes[0].forward_on_request(Asked::Pcp) {
         Ok(port_forwarding) => port_forwarding,
         Err(failure) => return driftless_tests::skip(failure),
     };
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = creator.creates(&format!("--bootstrap {at}"));
+    let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 
-    let mappings = || {
-        let rules = homes[0].link.end.run("nft", &["list", "chain", "inet", "upnp", "asked"], "").unwrap();
-        String::from_utf8(rules).unwrap().matches("dnat").count()
-    };
-    assert_ne!(mappings(), 0);
+    assert_ne!(homes[0].requested_ports().unwrap(), 0);
     new.interrupt();
-    assert_eq!(mappings(), 0, "ports stay open after the exit");
-}
-
-#[test]
-fn a_router_that_forwards_ports_by_upnp_makes_up_for_two_that_change_them() {
-    makes_up_for_two_that_change_ports(Asked::Upnp);
-}
-
-#[test]
-fn a_router_that_forwards_ports_by_pcp_makes_up_for_two_that_change_them() {
-    makes_up_for_two_that_change_ports(Asked::Pcp);
+    assert_eq!(homes[0].requested_ports().unwrap(), 0, "ports stay open after the exit");
 }
 
 #[test]
@@ -100,10 +83,10 @@ fn traffic(host: &Namespace) -> u64 {
 }
 
 #[test]
-fn contributions_do_not_cross_a_bootstrap_node() {
+fn contributions_do_not_cross_a_relay_if_there_is_a_direct_path() {
     let Some(internet) = Internet::permitted() else { return };
     let public = internet.link(Families::V4).unwrap();
-    let _entry = Person::at(&public.end).leads_others("");
+    let _entry = Person::at(&public.end).leads_others("--relay 20Mbit");
     let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
     let (mut new, invitation) = creator.creates_at(
         "--method streaming-diloco --period 2 --batch 1",

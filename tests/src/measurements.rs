@@ -1,5 +1,6 @@
 //! Short runs of `driftless-measure`, and the earlier names of its subcommands.
 
+use std::env;
 use std::process::Command;
 
 use driftless_tests::hosts::Internet;
@@ -62,6 +63,20 @@ fn a_download_continues_after_an_outage() {
         return driftless_tests::skip(format!("/dev/net/tun: {error}"));
     }
     assert!(launch("measure links outage").done().contains("it continued"));
+}
+
+/// One pair needs only `new` and `join`, one a STUN server and a reply, and one a relay.
+#[test]
+fn three_pairs_of_homes_follow_the_printed_steps_to_one_digest() {
+    let Some(_) = Internet::permitted() else { return };
+    for program in ["miniupnpd", "turnserver", "conntrack"] {
+        if !env::split_paths(&env::var_os("PATH").unwrap()).any(|folder| folder.join(program).is_file()) {
+            return driftless_tests::skip(format!("{program} is not installed"));
+        }
+    }
+    let outcome = launch("measure homes --stun-first --method fedavg upnp,carrier plain,plain carrier,ipv6");
+    println!("{}", outcome.stdout);
+    assert_eq!(outcome.code, Some(0), "{}", outcome.stderr);
 }
 
 #[test]

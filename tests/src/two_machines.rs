@@ -22,15 +22,6 @@ pub fn takes_part(joiner: &Person, invitation: &str, creator: &mut Running) -> R
 }
 
 #[test]
-fn an_invitation_lets_another_machine_in() {
-    let Some(internet) = Internet::permitted() else { return };
-    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
-    let [creator, joiner] = links.each_ref().map(|link| Person::at(&link.end));
-    let (mut new, invitation) = creator.creates("");
-    takes_part(&joiner, &invitation, &mut new);
-}
-
-#[test]
 fn a_creator_behind_nat_forwards_its_ports() {
     let Some(internet) = Internet::permitted() else { return };
     let homes = [Ports::Kept, Ports::Changed].map(|ports| internet.home(ports, Families::V4).unwrap());
@@ -79,7 +70,9 @@ fn a_joiner_gets_advice_when_both_peers_are_behind_symmetric_nat() {
     behind_symmetric_nat(&internet, |[_, joiner], _, _, invitation| {
         let refused = joiner.asks(&format!("join {invitation}"));
         assert_eq!(refused.code, Some(1), "{refused:?}");
-        assert!(refused.stderr.contains("text.txt") && refused.stderr.contains("--advertise"), "{refused:?}");
+        for advice in ["text.txt", "--advertise", "driftless-bootstrap --relay"] {
+            assert!(refused.stderr.contains(advice), "{refused:?}");
+        }
         let mut join = joiner.starts(&format!("join {invitation} --threads 1 --data text.txt"));
         join.until("a reason", |line| line["wait"]["matter"] == "out_of_reach");
     });

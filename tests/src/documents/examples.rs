@@ -2,7 +2,9 @@
 
 use std::process::{Command, Stdio};
 
+use clap::ValueEnum;
 use driftless_compute::TINY_SHAKESPEARE;
+use driftless_tests::hosts::{HomeKind, Internet, Person, Residence};
 use driftless_tests::peers::program::{Outcome, Running, path};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -100,6 +102,10 @@ impl Reader {
     /// command must succeed. If `is_last` is false, a new session first gets a block for later commands to read.
     fn types(&mut self, words: &[String], is_last: bool) {
         println!("driftless {}", words.join(" "));
+        assert!(
+            !words.iter().any(|word| word.starts_with("--stun")),
+            "a test must not contact a real server"
+        );
         let mut command = self.program(if words[0] == "join" { "joiner" } else { "creator" });
         if let [arguments @ .., redirect, file] = words
             && redirect == ">"
@@ -153,6 +159,27 @@ fn stop(running: Option<Running>) {
 fn the_readme_and_the_tutorial_work_in_a_bare_clone() {
     for page in FIRST_PAGES {
         assert!(Reader::in_bare_clone().follows(&read(page)) >= 4, "{page}");
+    }
+}
+
+#[test]
+fn the_tutorials_new_prints_at_most_120_words_in_every_kind_of_home() {
+    let Some(internet) = Internet::permitted() else { return };
+    let line = commands(&read(FIRST_PAGES[1]))[0].join(" ").replace("compute/data/", "");
+    let mut started = Vec::new();
+    for kind in HomeKind::value_variants() {
+        let Ok(residence) = Residence::new(&internet, *kind, None).map_err(driftless_tests::skip) else {
+            return;
+        };
+        let creator = Person::at(&residence.host.inside);
+        creator.keeps("tinyshakespeare.txt", std::str::from_utf8(TINY_SHAKESPEARE).unwrap());
+        started.push((creator.pastes(&line).unwrap(), creator, residence));
+    }
+    for (new, ..) in &mut started {
+        new.until("training is waiting").unwrap();
+        let (_, printed) = new.transcript().split_once('\n').unwrap();
+        let words = printed.split_whitespace().filter(|word| !word.starts_with("driftless1-")).count();
+        assert!(printed.contains("reach: ") && words <= 120, "{words} words:\n{printed}");
     }
 }
 

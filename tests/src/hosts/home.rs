@@ -20,6 +20,8 @@ pub enum Ports {
 pub struct Home {
     /// Its link to the internet.
     pub link: Link,
+    /// The end of the link, unless a carrier's NAT is there.
+    pub(super) router: Namespace,
     hosts: Cell<u8>,
 }
 
@@ -34,16 +36,22 @@ pub struct Host {
 impl Home {
     /// Makes the machine at the end of a link a router.
     pub fn new(link: Link, ports: Ports) -> Result<Home, Failure> {
-        let home = Home { link, hosts: Cell::new(1) };
-        let router = &home.link.end;
-        routes(router)?;
-        router.ip("link add lan type bridge\nlink set lan up")?;
-        home.settle(router, "lan", 1)?;
-        let masquerade = match ports {
-            Ports::Kept => "masquerade",
-            Ports::Changed => "masquerade fully-random",
-        };
-        router.run("nft", &["-f", "-"], &rules(masquerade))?;
+        Home::with_router(link.end.clone(), link, ports)
+    }
+
+    /// Makes the machine at the end of an IPv4 link a carrier-grade NAT with random ports, and puts a router behind it.
+    pub(super) fn behind_carrier(link: Link) -> Result<Home, Failure> {
+        translate(&link.end, Ports::Changed)?;
+        link.end.ip("address add 100.64.0.1/10 dev lan")?;
+        let router = attach(&link.end, "customer")?;
+        router.ip("address add 100.64.0.2/10 dev eth0\nroute add 0.0.0.0/0 via 100.64.0.1")?;
+        Home::with_router(router, link, Ports::Kept)
+    }
+
+    fn with_router(router: Namespace, link: Link, ports: Ports) -> Result<Home, Failure> {
+        translate(&router, ports)?;
+        let home = Home { link, router, hosts: Cell::new(1) };
+        home.settle(&home.router, "lan", 1)?;
         Ok(home)
     }
 
@@ -51,11 +59,7 @@ impl Home {
     pub fn host(&self) -> Result<Host, Failure> {
         let number = self.hosts.get() + 1;
         self.hosts.set(number);
-        let (router, inside) = (&self.link.end, machine()?);
-        let (port, at) = (format!("host{number}"), inside.path());
-        router.ip(&format!("link add {port} type veth peer name eth0 netns {at}"))?;
-        router.ip(&format!("link set {port} master lan up"))?;
-        inside.ip("link set eth0 up")?;
+        let inside = attach(&self.router, &format!("host{number}"))?;
         self.settle(&inside, "eth0", number)?;
         inside.ip(&format!("route add 0.0.0.0/0 via {}", ipv4(1)))?;
         if let Some(router) = self.ipv6(1) {
@@ -68,7 +72,14 @@ impl Home {
     pub fn forward(&self, port: u16, host: &Host) -> Result<(), Failure> {
         let ip = host.ip;
         let rule = format!("add element inet home forwarded {{ tcp . {port} : {ip}, udp . {port} : {ip} }}");
-        self.link.end.run("nft", &["-f", "-"], &rule).map(drop)
+        self.router.run("nft", &["-f", "-"], &rule).map(drop)
+    }
+
+    /// Makes the NATs and the firewall forget all connections, as they do after a while without traffic. Needs `conntrack`.
+    pub fn forget_flows(&self) -> Result<(), Failure> {
+        [&self.router, &self.link.end]
+            .iter()
+            .try_for_each(|nat| nat.run("conntrack", &["--flush"], "").map(drop))
     }
 
     fn settle(&self, machine: &Namespace, device: &str, number: u8) -> Result<(), Failure> {
@@ -84,6 +95,26 @@ impl Home {
         let [first, second, ..] = self.link.ipv6()?.segments();
         Some(Ipv6Addr::new(first, second, 0, 1, 0, 0, 0, number.into()))
     }
+}
+
+/// Makes a machine a NAT between its `eth0` and a new bridge, `lan`.
+fn translate(router: &Namespace, ports: Ports) -> Result<(), Failure> {
+    routes(router)?;
+    router.ip("link add lan type bridge\nlink set lan up")?;
+    let masquerade = match ports {
+        Ports::Kept => "masquerade",
+        Ports::Changed => "masquerade fully-random",
+    };
+    router.run("nft", &["-f", "-"], &rules(masquerade)).map(drop)
+}
+
+/// A new machine on a port of the router's bridge.
+fn attach(router: &Namespace, port: &str) -> Result<Namespace, Failure> {
+    let inside = machine()?;
+    router.ip(&format!("link add {port} type veth peer name eth0 netns {}", inside.path()))?;
+    router.ip(&format!("link set {port} master lan up"))?;
+    inside.ip("link set eth0 up")?;
+    Ok(inside)
 }
 
 /// A machine's IPv4 address at home: in every home the same ones.

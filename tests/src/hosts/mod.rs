@@ -11,13 +11,21 @@
 //! | `wire` | a link's delay, loss and queue |
 //! | `home` | a NAT router and the hosts behind it |
 //! | `port_forwarding` | port forwarding on request (UPnP, PCP) |
+//! | `residence` | the four common kinds of home connection |
+//! | `stun` | a STUN server |
+//! | `server` | starts `miniupnpd` and `coturn` |
 //! | `person` | a user who runs commands on a host |
+//! | `console` | the text that a command prints for its user |
 
+mod console;
 mod home;
 mod link;
 mod namespace;
 mod person;
 mod port_forwarding;
+mod residence;
+mod server;
+mod stun;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -27,11 +35,14 @@ use std::fs;
 
 use crate::peers::failure::Failure;
 
+pub use console::Console;
 pub use home::{Home, Host, Ports};
 pub use link::{Direction, Families, Link, Traffic};
 pub use namespace::Namespace;
 pub use person::Person;
 pub use port_forwarding::Asked;
+pub use residence::{HomeKind, Residence};
+pub use server::Server;
 pub use wire::Conditions;
 
 /// The core network between all links. It only routes, so broadcasts do not cross it.
@@ -62,14 +73,17 @@ impl Internet {
 
     /// A link with a public host at its end.
     pub fn link(&self, families: Families) -> Result<Link, Failure> {
-        self.links.set(self.links.get() + 1);
-        Link::new(&self.core, self.links.get(), families, None)
+        self.connect(families, None)
     }
 
     /// The same with IPv4 only, and with these conditions.
     pub fn wire(&self, conditions: Conditions) -> Result<Link, Failure> {
+        self.connect(Families::V4, Some(conditions))
+    }
+
+    fn connect(&self, families: Families, conditions: Option<Conditions>) -> Result<Link, Failure> {
         self.links.set(self.links.get() + 1);
-        Link::new(&self.core, self.links.get(), Families::V4, Some(conditions))
+        Link::new(&self.core, self.links.get(), families, conditions)
     }
 
     /// This many links with IPv4 only.

@@ -32,8 +32,9 @@ impl Namespace {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
-    /// Makes the command run in this namespace.
+    /// Makes the command run in this namespace. A node may ask its router there, since that is not a real one.
     pub fn hold(&self, command: &mut Command) {
+        command.env_remove("DRIFTLESS_NO_UPNP");
         let inside = self.0.clone();
         // SAFETY: between fork and exec only async-signal-safe calls are allowed; setns is.
         unsafe { command.pre_exec(move || enter(&inside)) };

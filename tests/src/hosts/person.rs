@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::Namespace;
+use super::{Console, Namespace};
+use crate::peers::failure::Failure;
 use crate::peers::program::{self, LONG_RUN, Outcome, Running, folder_with_text};
 
 /// A user with a home folder on a machine.
@@ -49,6 +50,13 @@ impl Person {
     /// Runs `driftless WORDS` to completion.
     pub fn asks(&self, argv: &str) -> Outcome {
         Outcome::of(&mut self.command(argv))
+    }
+
+    /// Pastes a command line into a shell that finds our programs.
+    pub fn pastes(&self, line: &str) -> Result<Console, Failure> {
+        let mut shell = self.program(Path::new("/bin/sh"));
+        shell.env("PATH", program::path().with_file_name(""));
+        Console::start(shell, line)
     }
 
     /// Creates a session with a block every few steps. Returns the process and its invitation.
@@ -113,9 +121,14 @@ impl Person {
     }
 
     fn typed(&self, program: &Path, argv: &str) -> Command {
+        let mut command = self.program(program);
+        command.arg("--json").args(argv.split_whitespace());
+        command
+    }
+
+    fn program(&self, program: &Path) -> Command {
         let home: &Path = self.home.path();
         let mut command = Command::new(program);
-        command.arg("--json").args(argv.split_whitespace());
         command.current_dir(home).env("HOME", home).env_remove("XDG_DATA_HOME");
         self.machine.hold(&mut command);
         command

@@ -1,12 +1,7 @@
 //! A router that forwards ports on request, using Debian's `miniupnpd`.
 
-use std::process::{Command, Stdio};
-
-use tempfile::TempDir;
-
-use super::Home;
+use super::{Home, Server};
 use crate::peers::failure::Failure;
-use crate::peers::process::Process;
 
 /// The chains that it fills.
 const CHAINS: &str = "table inet upnp {
@@ -38,29 +33,22 @@ pub enum Asked {
     Pcp,
 }
 
-/// It forwards until this is dropped.
-pub struct PortForwarding {
-    _daemon: Process,
-    _files: TempDir,
-}
-
 impl Home {
     /// Lets the router forward ports when it is asked to in this way. Fails where the program is not installed.
-    pub fn forward_on_request(&self, by: Asked) -> Result<PortForwarding, Failure> {
-        let router = &self.link.end;
-        router.run("nft", &["-f", "-"], CHAINS)?;
-        let folder = tempfile::tempdir().map_err(Failure::system("a folder"))?;
-        let settings = folder.path().join("settings");
-        let answers = match by {
-            Asked::Upnp => "enable_upnp=yes\nenable_natpmp=no\n",
-            Asked::Pcp => "enable_upnp=no\nenable_natpmp=yes\n",
+    pub fn forward_on_request(&self, by: Asked) -> Result<Server, Failure> {
+        self.router.run("nft", &["-f", "-"], CHAINS)?;
+        let (answers, port) = match by {
+            Asked::Upnp => ("enable_upnp=yes\nenable_natpmp=no\n", 1900),
+            Asked::Pcp => ("enable_upnp=no\nenable_natpmp=yes\n", 5351),
         };
-        std::fs::write(&settings, format!("{SETTINGS}{answers}")).map_err(Failure::system("a file"))?;
-        let mut program = Command::new("miniupnpd");
-        program.arg("-d").arg("-f").arg(settings).arg("-P").arg(folder.path().join("pid"));
-        program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        router.hold(&mut program);
-        let child = program.spawn().map_err(Failure::system("miniupnpd"))?;
-        Ok(PortForwarding { _daemon: Process(child), _files: folder })
+        let settings = format!("{SETTINGS}{answers}");
+        Server::start(&self.router, "miniupnpd", "-d -f settings -P pid", &[("settings", &settings)], port)
+    }
+
+    /// The number of ports that the router forwards because it was asked to.
+    pub fn requested_ports(&self) -> Result<usize, Failure> {
+        let rules = self.router.run("nft", &["list", "ruleset"], "")?;
+        let rules = String::from_utf8_lossy(&rules);
+        Ok(rules.split_once("table inet upnp").map_or(0, |(_, table)| table.matches(" dnat ").count()))
     }
 }

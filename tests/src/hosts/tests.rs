@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use super::{Families, Internet, Namespace, Ports};
+use super::{Families, HomeKind, Internet, Namespace, Ports, Residence};
 
 const PORT: u16 = 4001;
 
@@ -43,6 +43,30 @@ fn a_router_translates_and_drops_unsolicited_packets() {
         home.forward(PORT, &host).unwrap();
         other.send_to(b"forwarded", (home.link.ipv4().unwrap(), PORT)).unwrap();
         hear(&inside, "forwarded");
+    }
+}
+
+#[test]
+fn homes_translate_by_their_kind_record_their_contacts_and_forget_their_flows() {
+    use HomeKind::{Carrier, Ipv6, Plain, Upnp};
+    let Some(internet) = Internet::permitted() else { return };
+    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let servers = links.each_ref().map(|link| listener(&link.end, "0.0.0.0"));
+    for (kind, keeps_ports) in [(Upnp, true), (Plain, true), (Carrier, false), (Ipv6, false)] {
+        let Ok(residence) = Residence::new(&internet, kind, None).map_err(crate::skip) else { return };
+        let inside = listener(&residence.host.inside, "0.0.0.0");
+        let greet = |server: usize| {
+            inside.send_to(b"hello", (links[server].ipv4().unwrap(), PORT)).unwrap();
+            hear(&servers[server], "hello")
+        };
+        let first = greet(0);
+        assert_eq!(residence.contacted().unwrap(), [links[0].ipv4().unwrap()]);
+        let Ok(()) = residence.home.forget_flows().map_err(crate::skip) else { return };
+        let second = greet(1);
+        assert_eq!([first.port(), second.port()] == [PORT; 2], keeps_ports, "{kind:?}");
+        servers[0].send_to(b"forgotten", first).unwrap();
+        servers[1].send_to(b"answer", second).unwrap();
+        hear(&inside, "answer");
     }
 }
 

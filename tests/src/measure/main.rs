@@ -9,6 +9,7 @@ mod bytes;
 mod cluster;
 mod crowd;
 mod fast_lines;
+mod homes;
 mod late_friends;
 mod limits;
 mod links;
@@ -38,6 +39,7 @@ enum Measurement {
     LateFriends(late_friends::Arguments),
     Throttled(throttled::Arguments),
     Machines(machines::Arguments),
+    Homes(homes::Arguments),
     Bytes(bytes::Arguments),
     Silos(silos::Arguments),
     #[command(alias = "houses")]
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
         Measurement::LateFriends(arguments) => late_friends::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Machines(arguments) => machines::run(arguments),
+        Measurement::Homes(arguments) => homes::run(arguments),
         Measurement::Bytes(arguments) => bytes::run(arguments),
         Measurement::Silos(arguments) => silos::run(arguments),
         Measurement::Pooled(arguments) => pooled::run(arguments),
