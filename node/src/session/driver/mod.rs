@@ -308,7 +308,16 @@ impl Driver {
     async fn wait(&mut self, channels: &mut Channels) -> Result<(), DriverError> {
         let deadline = self.session.next_timeout().map(|time| self.instant(time));
         tokio::select! {
-            Some(input) = channels.inputs.recv() => self.feed(input),
+            Some(input) = channels.inputs.recv() => {
+                // A stop cancels the engine's step. The session must hear of the stop first, or it reports a failure.
+                if let Input::WorkDone(_) = input
+                    && let Ok(command) = channels.commands.try_recv()
+                {
+                    self.feed(command);
+                    self.act_on_outputs().await?;
+                }
+                self.feed(input);
+            }
             Some(input) = ComputeWorker::finished(self.parts.worker.as_mut()) => {
                 let now = self.now();
                 self.session.handle_extended(now, input);
