@@ -63,6 +63,9 @@ fn read(argument: &str) -> Result<Reply, CommandError> {
     Reply::from_text(&text).ok_or_else(|| {
         CommandError::Failed(match text.contains(Reply::PREFIX) {
             true => "the reply is damaged: check that it was copied whole".into(),
+            false if text.contains("driftless1-") => {
+                "this is an invitation, not a reply; pass it to `driftless join`".into()
+            }
             false => format!(
                 "this is neither a reply, which starts with `{}`, nor a file that contains one",
                 Reply::PREFIX

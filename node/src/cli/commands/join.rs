@@ -20,7 +20,7 @@ use crate::daemon::{reach, saved};
 use crate::engine::device::{self, Device};
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
-use crate::session::node::{NodeError, private_addresses_note};
+use crate::session::node::{NodeError, Reply, private_addresses_note};
 use crate::store::size::folder_size;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
@@ -96,7 +96,13 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         let (_, proxy) = typed.resolve(dir)?;
         return open_sessions::run(host, proxy, output).await;
     }
-    let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
+    let text = read_invitation(&options.invitation)?;
+    if text.contains(Reply::PREFIX) {
+        return Err(CommandError::Failed(
+            "this is a reply, not an invitation; the inviter passes it to `driftless accept`".into(),
+        ));
+    }
+    let invitation = Invitation::from_text(&text)?;
     typed.settings.contribute = options.follow.then_some(false);
     let given = typed.clone();
     let (typed, invitation) = saved::joined_before(&dir, typed, invitation)?;

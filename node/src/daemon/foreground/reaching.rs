@@ -60,7 +60,17 @@ impl Foreground {
             || answer != before && (answer.is_open() || before.is_open())
         {
             let (verdict, output) = (self.verdict(None), self.output);
-            tokio::spawn(async move { verdict.await.say(output) });
+            let is_new_address = answer.is_open() && ![answer, RouterAnswer::NotAsked].contains(&before);
+            tokio::spawn(async move {
+                let verdict = verdict.await;
+                verdict.say(output);
+                if is_new_address {
+                    output.note(&format!(
+                        "note: earlier invitations may lack this address; {} makes a new one",
+                        verdict.invite("")
+                    ));
+                }
+            });
         }
     }
 

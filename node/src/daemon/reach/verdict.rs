@@ -123,6 +123,9 @@ impl Verdict {
             ),
         };
         let who = match exposure.router {
+            _ if exposure.may_have_vpn() && !exposure.has_ipv6() => {
+                "only the local network, and a mesh VPN if you use one, can reach this node: it has only private addresses"
+            }
             _ if exposure.has_ipv6() => {
                 "joiners with IPv6 can reach this node, but must send you a reply if it has a firewall"
             }
@@ -147,8 +150,10 @@ impl Verdict {
         )
     }
 
-    fn invite(&self, flags: &str) -> String {
+    /// The `invite` command for this node, in backticks.
+    pub(crate) fn invite(&self, flags: &str) -> String {
         let session = self.session.as_ref().map_or(String::new(), |id| format!(" {id}"));
-        format!("`driftless invite{session} {flags}{}`", dir_flag())
+        let command = format!("driftless invite{session} {flags}");
+        format!("`{}{}`", command.trim_end(), dir_flag())
     }
 }

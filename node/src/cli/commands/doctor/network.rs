@@ -41,15 +41,25 @@ pub(super) async fn check(
     let (by_udp, by_tcp) = tokio::try_join!(observed(&udp, None), observed(&tcp, proxy.clone()))?;
     let untested =
         || (Verdict::Unknown, "there is no peer to test it against; name one with --bootstrap".to_owned());
+    let (reach, has_peers) = super::reach::check(folder, &config, proxy.clone()).await;
+    let silent = |suspects: &str| match has_peers && config.bootstrap.is_empty() {
+        true => (
+            Verdict::Unknown,
+            "the node is connected, but its inviter does not answer this test, as is usual behind NAT"
+                .to_owned(),
+        ),
+        false => (
+            Verdict::Failed,
+            format!("no peer answers; check that it is running and not behind NAT, and your {suspects}"),
+        ),
+    };
     let tcp_finding = match (&by_tcp, &by_udp) {
         _ if tcp.is_empty() => untested(),
         (Some(_), _) => (Verdict::Ok, "a peer answers".into()),
         (None, Some(_)) => {
             (Verdict::Warning, "no peer answers over TCP, which is needed only where UDP is blocked".into())
         }
-        (None, None) => {
-            (Verdict::Failed, "no peer answers; check that it is running, and your firewall or proxy".into())
-        }
+        (None, None) => silent("firewall or proxy"),
     };
     let udp_finding = match (&by_udp, &by_tcp) {
         _ if proxy.is_some() && has_targets => (Verdict::Ok, "it is not used behind a proxy".into()),
@@ -59,9 +69,7 @@ pub(super) async fn check(
             Verdict::Warning,
             "UDP is blocked, so transfers use TCP and are slower; allow outgoing UDP".into(),
         ),
-        (None, None) => {
-            (Verdict::Failed, "no peer answers; check that it is running, and your firewall".into())
-        }
+        (None, None) => silent("firewall"),
     };
     let nat = by_udp.or(by_tcp).map_or_else(untested, |observed| nat(&observed));
     let members = sessions.iter().flat_map(|session| known_members(session).into_values().flatten());
@@ -79,7 +87,7 @@ pub(super) async fn check(
         ("udp", udp_finding),
         ("nat", nat),
         ("path", path),
-        ("reach", super::reach::check(folder, &config, proxy).await),
+        ("reach", reach),
     ])
 }
 

@@ -8,12 +8,15 @@ use crate::error::CommandError;
 use crate::session::node::{Node, NodeOptions};
 use crate::store::Folder;
 
-pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>) -> Finding {
+/// Also returns whether a node is running and has peers.
+pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>) -> (Finding, bool) {
     let (verdict, condition) = match folder.lock() {
         Ok(_lock) => (of_stand_in(folder, config, proxy).await, "once a session runs, "),
         Err(_) => (reach::ask(folder, None, Changes::default()).await, ""),
     };
-    match verdict {
+    let has_peers =
+        condition.is_empty() && verdict.as_ref().is_ok_and(|verdict| !verdict.exposure.peers.is_empty());
+    let finding = match verdict {
         Ok(verdict) => {
             let is_reached = verdict.exposure.is_open() || verdict.exposure.has_relay();
             (
@@ -22,7 +25,8 @@ pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>
             )
         }
         Err(error) => (Verdict::Unknown, error.to_string()),
-    }
+    };
+    (finding, has_peers)
 }
 
 /// Briefly runs a node with the folder's port and settings, but with a throwaway key and no session.

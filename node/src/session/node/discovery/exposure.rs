@@ -14,8 +14,8 @@ use super::stun::{Nat, StunServer};
 use crate::control::{ip_of, is_relayed};
 use crate::session::node::{Inner, Node};
 
-/// How long a command waits for the router. The node goes on asking after that.
-const ROUTER: Duration = Duration::from_secs(4);
+/// How long a command waits for a slow router. The node goes on asking after that.
+const ROUTER: Duration = Duration::from_secs(15);
 
 /// A node's addresses, by how it has learned them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -39,6 +39,11 @@ impl Exposure {
 
     pub(crate) fn public_ipv4(&self) -> Option<IpAddr> {
         self.interfaces.iter().copied().find(IpAddr::is_ipv4)
+    }
+
+    /// Whether it has an address that a mesh VPN may have given it.
+    pub(crate) fn may_have_vpn(&self) -> bool {
+        self.addresses.iter().filter_map(ip_of).any(listen::is_shared)
     }
 
     pub(crate) fn has_relay(&self) -> bool {
@@ -101,7 +106,7 @@ impl Node {
         task.as_ref().map(|task| task.answer.clone())
     }
 
-    /// Waits a few seconds at most for the router and the STUN server. Later invitations have the addresses that they report.
+    /// Waits a limited time for the router and the STUN server. Later invitations have the addresses that they report.
     pub(crate) async fn exposure(&self, stun: Option<StunServer>) -> Exposure {
         let router = async {
             if let Some(mut answers) = self.router_answers() {

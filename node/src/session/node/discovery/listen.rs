@@ -88,6 +88,11 @@ fn sorted(mut addresses: Vec<Multiaddr>, default_route: &[IpAddr]) -> Vec<Multia
     addresses
 }
 
+/// Whether an address is in 100.64.0.0/10 (RFC 6598), which mesh VPNs use as well as carriers.
+pub(super) fn is_shared(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [100, 64..128, ..]))
+}
+
 /// Whether this is the first address of a private network, which a machine has on its bridges for containers and VMs.
 pub(super) fn is_like_a_bridge(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.is_private() && ip.octets()[3] == 1)
@@ -112,18 +117,21 @@ pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     if addresses.iter().any(|address| Reach::of(address) < Reach::Machine) {
         addresses.retain(|address| Reach::of(address) < Reach::Machine);
     }
-    let mut hosts: BTreeMap<(Reach, bool), Vec<Protocol<'static>>> = BTreeMap::new();
+    let mut hosts: BTreeMap<(Reach, bool, bool), Vec<Protocol<'static>>> = BTreeMap::new();
     let mut position = |address: &Multiaddr| {
         let host = address.iter().next().map(Protocol::acquire);
-        let kind = (Reach::of(address), matches!(host, Some(Protocol::Ip6(_))));
+        let is_ipv6 = matches!(host, Some(Protocol::Ip6(_)));
+        let kind = (Reach::of(address), is_ipv6, ip_of(address).is_some_and(is_shared));
         let known = hosts.entry(kind).or_default();
         let position = known.iter().position(|known| Some(known) == host.as_ref());
-        position.unwrap_or_else(|| {
+        let position = position.unwrap_or_else(|| {
             known.extend(host);
             known.len() - 1
-        })
+        });
+        // A further IPv4 address may be a VPN's, while a further IPv6 address usually leads to the same interface.
+        (position, is_ipv6 && (position > 0 || kind.0 != Reach::World))
     };
-    let mut placed: Vec<(usize, Multiaddr)> = addresses.into_iter().map(|a| (position(&a), a)).collect();
+    let mut placed: Vec<_> = addresses.into_iter().map(|a| (position(&a), a)).collect();
     placed.sort_by_key(|(position, _)| *position);
     one_way_through_each_relay_first(placed.into_iter().map(|(_, address)| address).collect())
 }
@@ -189,6 +197,17 @@ mod tests {
         let advertised = [0, 2, 3, 1].map(|at: usize| all[at].clone());
         assert_eq!(for_others(all.clone()), advertised);
         assert_eq!(for_others(all[5..].to_vec()), all[5..], "nothing else is there");
+    }
+
+    #[test]
+    fn an_invitation_from_a_dual_stack_home_has_room_for_a_vpn() {
+        for vpn in ["100.101.0.1", "10.147.17.5"] {
+            let hosts =
+                ["2a00::1", "2a00::2", "192.168.1.2", "fd00::1", vpn].map(|ip| ip.parse::<IpAddr>().unwrap());
+            let advertised =
+                for_others(hosts.iter().flat_map(|ip| crate::control::both((*ip, 7).into())).collect());
+            assert!(advertised[..8].iter().any(|address| ip_of(address) == Some(hosts[4])), "{advertised:?}");
+        }
     }
 
     #[test]

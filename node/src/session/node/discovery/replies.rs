@@ -63,9 +63,13 @@ impl Reply {
 
     /// Finds a reply in a message, which may have broken or quoted its line. `None` if there is no whole one.
     pub(crate) fn from_text(text: &str) -> Option<Reply> {
-        let (_, rest) = text.split_once(Reply::PREFIX)?;
+        // Lines are also broken at the prefix's hyphens.
+        text.split("reply1-").skip(1).find_map(Reply::from_beginning_of)
+    }
+
+    fn from_beginning_of(text: &str) -> Option<Reply> {
         let mut encoded = String::new();
-        rest.split(|c: char| !c.is_ascii_alphanumeric()).find_map(|piece| {
+        text.split(|c: char| !c.is_ascii_alphanumeric()).find_map(|piece| {
             encoded.push_str(&piece.to_uppercase());
             Reply::from_bytes(&BASE32_NOPAD.decode(encoded.as_bytes()).ok()?)
         })
@@ -128,9 +132,11 @@ mod tests {
             "driftless-reply1-aeaqcaicaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaiaqwbglabyqleicb6q42a4jckpfw"
         );
         let (first, second) = text.split_at(50);
-        for message in
-            [format!("Run `driftless accept {text}`. Thanks"), format!("> {first}\r\n> {second}\r\nAnn")]
-        {
+        for message in [
+            format!("Subject: {first}...\n{}", text.replace('-', "-\n")),
+            format!("Run `driftless accept {text}`. Thanks"),
+            format!("> {first}\r\n> {second}\r\nAnn"),
+        ] {
             assert_eq!(Reply::from_text(&message).as_ref(), Some(&reply));
         }
         for at in 0..text.len() {

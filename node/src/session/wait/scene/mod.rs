@@ -317,7 +317,7 @@ impl Scene {
         }
         if creator.is_some() {
             advice.push(
-                "if the creator's address has changed, ask for a new invitation (`driftless invite`), stop \
+                "if the creator's address or yours has changed, ask for a new invitation (`driftless invite`), stop \
                  this program and `driftless join` with the new invitation"
                     .into(),
             );

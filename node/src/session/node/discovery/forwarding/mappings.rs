@@ -22,7 +22,7 @@ pub(super) struct Routers {
 impl Default for Routers {
     fn default() -> Routers {
         let search = Box::new(SearchOptions::default);
-        Routers { search, timeout: Duration::from_secs(5), gateway: Box::new(pcp::default_gateway) }
+        Routers { search, timeout: Duration::from_secs(10), gateway: Box::new(pcp::default_gateway) }
     }
 }
 

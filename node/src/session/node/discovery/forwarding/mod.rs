@@ -28,8 +28,9 @@ use crate::session::node::router::Router;
 const LEASE: Duration = Duration::from_secs(3600);
 /// Retry interval after the router refuses.
 const AGAIN: Duration = Duration::from_secs(600);
-/// How long the first search for a UPnP router takes, since a user may be waiting. A longer one follows if it fails.
-const FIRST_SEARCH: Duration = Duration::from_secs(1);
+/// How long the first search for a UPnP router takes, which may delay its answer by three seconds. A user may be waiting, so a
+/// longer search follows only after the failure has been reported.
+const FIRST_SEARCH: Duration = Duration::from_secs(4);
 /// Interval between checks for new ports and addresses, and the shortest one between renewals.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long the node's exit waits for the router to remove the mappings.
