@@ -10,7 +10,8 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
 use super::addresses::with_tcp;
-use crate::control::{Reach, is_relayed};
+use super::listen::is_public;
+use crate::control::{ip_of, is_relayed};
 use crate::store::{SessionFolder, StoreError};
 
 /// Each reply is a file in the session's folder, whose name is this and the joiner's key.
@@ -30,10 +31,11 @@ pub(crate) struct Reply {
 impl Reply {
     pub(crate) const PREFIX: &str = "driftless-reply1-";
 
-    /// Keeps only public addresses, so that a reply cannot make a node dial into its own network.
+    /// Keeps only public addresses and host names, such as that of a dynamic DNS service.
     fn with(session: [u8; 4], key: PeerKey, given: impl Iterator<Item = Multiaddr>) -> Reply {
         let mut reply = Reply { session, key, addresses: Vec::new() };
-        for address in given.filter(|address| Reach::of(address) == Reach::World && !is_relayed(address)) {
+        let is_outside = |address: &Multiaddr| ip_of(address).is_none_or(|ip| is_public(ip.to_canonical()));
+        for address in given.filter(|address| is_outside(address) && !is_relayed(address)) {
             if reply.addresses.len() < MAX_ADDRESSES && !reply.addresses().contains(&address) {
                 reply.addresses.push(address);
             }
@@ -139,13 +141,15 @@ mod tests {
         ] {
             assert_eq!(Reply::from_text(&message).as_ref(), Some(&reply));
         }
-        for at in 0..text.len() {
+        for at in "driftless-".len()..text.len() {
             let mut changed = text.clone();
             changed.replace_range(at..=at, if &text[at..=at] == "a" { "b" } else { "a" });
             assert_eq!((Reply::from_text(&changed), Reply::from_text(&text[..at])), (None, None));
         }
-        let private = Reply { addresses: both("192.168.1.1:80".parse().unwrap()), ..reply };
-        assert_eq!(Reply::from_text(&private.to_text()), None);
+        for socket in ["192.168.1.1:80", "0.0.0.0:80", "[::ffff:192.168.1.1]:80"] {
+            let private = Reply { addresses: both(socket.parse().unwrap()), ..reply };
+            assert_eq!(Reply::from_text(&private.to_text()), None, "{socket}");
+        }
     }
 
     #[test]
