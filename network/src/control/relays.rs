@@ -117,6 +117,8 @@ struct Reserved {
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
     used: HashMap<ListenerId, Reserved>,
+    /// The addresses of reservations that are moving to another connection with their relay.
+    moving: HashMap<ListenerId, Vec<Multiaddr>>,
     /// Whether this peer is publicly dialable.
     pub(crate) public: bool,
     /// Peers that were connected before. A NAT admits traffic from a peer that it has sent to.
@@ -165,8 +167,19 @@ impl Relays {
         self.used.insert(listener, Reserved { relay, address, confirmed: false });
     }
 
+    /// `listener` replaces one that had these addresses.
+    pub(crate) fn moves(&mut self, listener: ListenerId, addresses: Vec<Multiaddr>) {
+        self.moving.insert(listener, addresses);
+    }
+
+    /// Addresses that are about to work again. An invitation that is made meanwhile must not lack them.
+    pub(crate) fn moving(&self) -> impl Iterator<Item = &Multiaddr> {
+        self.moving.values().flatten()
+    }
+
     /// A listener has an address.
     pub(crate) fn confirmed(&mut self, listener: ListenerId) {
+        self.moving.remove(&listener);
         if let Some(reserved) = self.used.get_mut(&listener) {
             reserved.confirmed = true;
         }
@@ -175,6 +188,7 @@ impl Relays {
     /// A listener is gone. None if it was not at a relay; else the relay, and where to ask it again if it had
     /// agreed: the reservation goes with its connection, and there may be another one.
     pub(crate) fn closed(&mut self, listener: ListenerId) -> Option<(PeerId, Option<Multiaddr>)> {
+        self.moving.remove(&listener);
         let Reserved { relay, address, confirmed } = self.used.remove(&listener)?;
         Some((relay, confirmed.then_some(address)))
     }

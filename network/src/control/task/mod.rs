@@ -241,7 +241,7 @@ impl Task {
                 match self.relays.closed(listener_id) {
                     None => tracing::warn!(?addresses, ?reason, "no longer listening"),
                     Some((relay, Some(address))) if self.swarm.is_connected(&relay) => {
-                        self.listen_at_relay(relay, address);
+                        self.listen_at_relay(relay, address, addresses);
                     }
                     Some(_) => {}
                 }
@@ -254,7 +254,8 @@ impl Task {
 
     /// Where this peer's sockets are, and where others found it.
     fn update_listening(&mut self) {
-        let mut addresses: Vec<Multiaddr> = self.swarm.listeners().cloned().collect();
+        let mut addresses: Vec<Multiaddr> =
+            self.swarm.listeners().chain(self.relays.moving()).cloned().collect();
         let found = self.swarm.external_addresses().filter(|address| !is_relayed(address));
         let found: Vec<Multiaddr> = found.filter(|address| !addresses.contains(address)).cloned().collect();
         addresses.extend(found);

@@ -264,12 +264,16 @@ impl Task {
         let opened = self.instances.get(connection);
         let at = opened.filter(|opened| opened.dialled && !is_relayed(&opened.address));
         let Some(address) = at.and_then(|opened| self.relays.wanted(relay, &opened.address)) else { return };
-        self.listen_at_relay(relay, address);
+        self.listen_at_relay(relay, address, Vec::new());
     }
 
-    pub(super) fn listen_at_relay(&mut self, relay: PeerId, address: Multiaddr) {
+    /// Asks for a reservation. `earlier` has the addresses of the one that it replaces.
+    pub(super) fn listen_at_relay(&mut self, relay: PeerId, address: Multiaddr, earlier: Vec<Multiaddr>) {
         match self.swarm.listen_on(address.clone()) {
-            Ok(listener) => self.relays.asked(listener, relay, address),
+            Ok(listener) => {
+                self.relays.asked(listener, relay, address);
+                self.relays.moves(listener, earlier);
+            }
             Err(error) => tracing::debug!(%relay, %error, "a relay cannot be used"),
         }
     }

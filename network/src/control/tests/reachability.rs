@@ -46,3 +46,21 @@ async fn a_public_peer_keeps_one_relay_and_takes_more_when_its_address_is_withdr
     let _second = reserve(&mut node, 3).await;
     assert!(!node.control.listen_addresses().contains(&forwarded));
 }
+
+/// The reservation ends with a duplicate connection, and an invitation of that moment had no public address.
+#[tokio::test]
+async fn a_relayed_address_stays_while_its_reservation_moves_to_a_better_connection() {
+    let mut node = Node::start(1).await;
+    let (relay, control) = (reserve(&mut node, 2).await, node.control.clone());
+    control.dial(relay.address("/quic-v1"), None);
+    let lost = async {
+        let mut tick = tokio::time::interval(Duration::from_millis(1));
+        while control.listen_addresses().iter().any(is_relayed) {
+            tick.tick().await;
+        }
+    };
+    tokio::select! {
+        () = lost => panic!("the relayed address was withdrawn"),
+        () = node.next(|event| matches!(event, ControlEvent::ListenAddress { .. }).then_some(())) => {}
+    }
+}
