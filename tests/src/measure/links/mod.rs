@@ -1,6 +1,7 @@
 //! `driftless-measure links`: transfers and sessions on links with delay, loss, outages and other users.
 
 mod household;
+mod relay;
 mod session;
 mod transfers;
 
@@ -44,6 +45,8 @@ enum Case {
     Tunnel,
     /// A download at 400 ms with --up and --down.
     Capped,
+    /// Downloads through a relay with a cap of 10 Mbit/s, at 2 to 200 ms.
+    Relay,
     /// The household's ping while a node uploads to one peer, at 5 Mbit/s with a queue of 1 s.
     Ping,
     /// The same with 16 peers.
@@ -84,6 +87,9 @@ impl Case {
             }
             Case::Tunnel => vec![Download { has_data_port: false, ..long }.against("cubic", 0.8)],
             Case::Capped => vec![transfers::capped()],
+            Case::Relay => [(2, 1), (60, 1), (200, 1), (60, 3)]
+                .map(|(rtt_ms, joiners)| relay::capped(rtt_ms, joiners))
+                .into(),
             Case::Ping => vec![household::ping(1)],
             Case::SixteenPeers => vec![household::ping(16)],
             Case::BesideTcp => {
