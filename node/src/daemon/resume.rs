@@ -8,7 +8,7 @@ use crate::control::{ControlError, Proxy};
 use crate::daemon::foreground::Foreground;
 use crate::daemon::host::OtherNode;
 use crate::daemon::saved;
-use crate::daemon::settings::{Config, ConfigError, ProxySetting, Settings, SettingsWithProxy};
+use crate::daemon::settings::{Config, ProxySetting, Settings, SettingsWithProxy};
 use crate::engine::table::TableReader;
 use crate::error::CommandError;
 use crate::offline;
@@ -62,28 +62,25 @@ pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>)
             folder.path().display()
         )));
     }
+    let given = typed.clone();
     if let [session] = sessions.as_slice() {
         // Under an earlier release, the folder's other sessions may have stored other proxies.
         typed.proxy =
             typed.proxy.or_else(|| SettingsWithProxy::of_session(folder.path(), session).ok()?.proxy);
     }
-    let (config, proxy) = typed.resolve(folder.path().to_owned()).map_err(|error| match &error {
-        // The sessions contradict each other, which a flag resolves.
-        ConfigError::File { path, .. } if path == folder.path() => CommandError::Usage(error.to_string()),
-        _ => error.into(),
-    })?;
+    let (config, proxy) = typed.resolve(folder.path().to_owned())?;
     if let ([session], Some(_), false) =
         (sessions.as_slice(), &options.session, options.keep_serving || options.folder_moved)
         && let Some(node) = OtherNode::find(folder.path()).await.filter(|node| !node.has(session))
     {
         node.check(&typed.settings, proxy.is_some(), output)?;
-        typed.remember_network(&folder)?;
+        given.remember_network(&folder)?;
         return node.open(session, &typed.settings, false, output).await;
     }
     typed.prepare_start(folder.path(), output)?;
     let mut foreground = start(&config, proxy, output).await?;
     // A node must be able to start on a full disk.
-    if let Err(error) = typed.remember_network(&folder) {
+    if let Err(error) = given.remember_network(&folder) {
         output.note(&format!("warning: the network settings apply to this run only: {error}"));
     }
     foreground.waits = options.wait;

@@ -188,7 +188,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     // After a restart, the inviter needs the port that the reply has named.
     has_replied.then(|| reach::publish_if_open(&own, manifest.manifest())).transpose()?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
-    saved::keep(&own, &typed.remember_network(host.folder())?, Some(&invitation.to_text()?))?;
+    given.remember_network(host.folder())?;
+    saved::keep(&own, &typed.without_network(), Some(&invitation.to_text()?))?;
     options.network.keep_tensorboard(&own)?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {

@@ -22,8 +22,6 @@ const SILENCE: Duration = Duration::from_secs(8);
 /// How long a reply may take to be accepted, with `--wait` and on a terminal.
 const LONG_WAIT: Duration = Duration::from_secs(24 * 3600);
 const TERMINAL_WAIT: Duration = Duration::from_secs(3600);
-/// The file in the data folder that printed commands name, since an invitation is long and secret.
-const INVITATION: &str = "last-invitation";
 
 /// Fetches an invitation's manifest. Also returns whether a reply was printed.
 pub(super) async fn inspect(
@@ -153,8 +151,10 @@ fn repeated(folder: &Folder, invitation: &Invitation, options: &Options, stun: O
             .position(|word| *word == options.invitation)
             .filter(|_| options.network.proxy.is_none())?;
         if !std::path::Path::new(&options.invitation).is_file() {
-            folder.put(INVITATION, invitation.to_text().ok()?.as_bytes()).ok()?;
-            words[at] = folder.path().join(INVITATION).to_str()?.into();
+            // An invitation is too long and too secret for a printed command.
+            let file = format!("invitation-{}", short(invitation.session));
+            folder.put(&file, invitation.to_text().ok()?.as_bytes()).ok()?;
+            words[at] = folder.path().join(file).to_str()?.into();
         }
         let words: Vec<String> =
             words.iter().filter(|word| !["--", "--wait"].contains(&word.as_str())).map(quoted).collect();

@@ -248,30 +248,30 @@ impl Foreground {
         let mut asked = false;
         while self.waits || self.sessions.values().any(Hosted::is_live) {
             tokio::select! {
-                            Some(news) = self.inbox.recv() => self.take(news).await,
-                            Some(request) = self.requests.recv() => self.serve(request).await,
-                            _ = tick.tick() => {
-                                self.steer().await;
-                                self.report_reach();
-            self.draw();
-                            }
-                            () = self.signals.next() => {
-                                if self.stopping {
-                                    return Err(CommandError::Failed("stopped immediately".into()));
-                                }
-                                self.output.note("stopping; press Ctrl-C again to stop immediately");
-                                deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
-                                self.stop().await;
-                            }
-                            () = &mut stop, if !asked => {
-                                asked = true;
-                                deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
-                                self.stop().await;
-                            }
-                            () = &mut deadline => {
-                                return Err(CommandError::Failed("the graceful shutdown timed out".into()));
-                            }
-                        }
+                Some(news) = self.inbox.recv() => self.take(news).await,
+                Some(request) = self.requests.recv() => self.serve(request).await,
+                _ = tick.tick() => {
+                    self.steer().await;
+                    self.report_reach();
+                    self.draw();
+                }
+                () = self.signals.next() => {
+                    if self.stopping {
+                        return Err(CommandError::Failed("stopped immediately".into()));
+                    }
+                    self.output.note("stopping; press Ctrl-C again to stop immediately");
+                    deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
+                    self.stop().await;
+                }
+                () = &mut stop, if !asked => {
+                    asked = true;
+                    deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
+                    self.stop().await;
+                }
+                () = &mut deadline => {
+                    return Err(CommandError::Failed("the graceful shutdown timed out".into()));
+                }
+            }
             self.follow_holds().await;
         }
         self.finish().await

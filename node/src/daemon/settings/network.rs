@@ -28,16 +28,22 @@ impl SettingsWithProxy {
         (SettingsWithProxy { settings, proxy: self.proxy.take(), stun: self.stun.take() }, self)
     }
 
+    /// The settings that belong to a session.
+    pub(crate) fn without_network(self) -> SettingsWithProxy {
+        self.split().1
+    }
+
     /// Fills unset network settings from those that the data folder `dir` remembers.
     pub(super) fn or_remembered(self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
         match dir.join(FILE) {
             path if path.exists() => Ok(self.or(SettingsWithProxy::read(&path)?)),
-            _ => self.or_those_of_sessions(dir),
+            _ => Ok(self.or_those_of_sessions(dir)),
         }
     }
 
-    /// Earlier releases stored the network settings with each session, and listened for all of them.
-    fn or_those_of_sessions(self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
+    /// Earlier releases stored the network settings with each session, and listened for all of them. Of several proxies, the last
+    /// session's counts, and the node names it when it starts.
+    fn or_those_of_sessions(self, dir: &Path) -> SettingsWithProxy {
         // Damage is reported when the folder or the session is opened.
         let sessions = Folder::open(dir).and_then(|folder| folder.sessions()).unwrap_or_default();
         let (mut all, mut proxies) = (Settings::default(), Vec::new());
@@ -49,18 +55,15 @@ impl SettingsWithProxy {
             add_new(&mut all.bootstrap, stored.settings.bootstrap);
             add_new(&mut proxies, stored.proxy);
         }
-        if proxies.len() > 1 && self.proxy.is_none() {
-            let reason =
-                "its sessions store different proxies; choose one for all with `driftless run --proxy URL`";
-            return Err(ConfigError::File { path: dir.to_owned(), reason: reason.into() });
-        }
-        Ok(self.or(SettingsWithProxy { proxy: proxies.pop(), ..all.into() }))
+        // `none` must not take another session off its proxy.
+        let proxy = proxies.into_iter().max_by_key(|proxy| proxy.to_string() != NONE);
+        self.or(SettingsWithProxy { proxy, ..all.into() })
     }
 
     /// A session's stored options. Its network settings count only until the data folder `dir` has its own.
     pub(crate) fn of_session(dir: &Path, session: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
         let stored = saved::settings(session)?;
-        Ok(if dir.join(FILE).exists() { stored.split().1 } else { stored })
+        Ok(if dir.join(FILE).exists() { stored.without_network() } else { stored })
     }
 
     /// Stores the network settings among these for all later commands, and returns the others.
@@ -89,9 +92,10 @@ impl SettingsWithProxy {
     fn reminders(&self, all: &SettingsWithProxy) -> Vec<String> {
         let values = |of: &SettingsWithProxy| {
             let proxy = of.proxy.as_ref().map(ToString::to_string).unwrap_or_default();
-            [of.settings.listen.join(", "), of.settings.advertise.join(", "), proxy]
+            let Settings { listen, advertise, bootstrap, .. } = &of.settings;
+            [listen.join(", "), advertise.join(", "), bootstrap.join(", "), proxy]
         };
-        let flags = [("--listen", AUTO), ("--advertise", NONE), ("--proxy", NONE)];
+        let flags = [("--listen", AUTO), ("--advertise", NONE), ("--bootstrap", NONE), ("--proxy", NONE)];
         let rows = flags.into_iter().zip(values(self)).zip(values(all));
         rows.filter(|(((_, undo), given), value)| value != given && value != undo)
             .map(|(((flag, undo), _), value)| {
@@ -138,6 +142,7 @@ mod tests {
             parse("listen = ['4001']").reminders(&parse(ALL)),
             [
                 "note: using --advertise 192.0.2.1:4001 as before; --advertise none undoes it",
+                "note: using --bootstrap 192.0.2.2 as before; --bootstrap none undoes it",
                 "note: using --proxy http://proxy:3128 as before; --proxy none undoes it"
             ]
         );
@@ -170,7 +175,8 @@ mod tests {
         let merged = "listen = ['4001', '5001']\nupnp = false\n";
         assert_eq!(stored().unwrap(), parse(&format!("{merged}proxy = 'http://first:3128'")));
         add(3, "proxy = 'http://second:3128'");
-        assert!(stored().unwrap_err().to_string().contains("--proxy"));
+        add(4, "proxy = 'none'");
+        assert_eq!(stored().unwrap(), parse(&format!("{merged}proxy = 'http://second:3128'")));
 
         parse("proxy = 'none'").remember_network(&folder).unwrap();
         assert_eq!(stored().unwrap(), parse(&format!("{merged}proxy = 'none'")));

@@ -38,7 +38,7 @@ fn the_folders_of_earlier_releases_are_summarized_as_a_replay_finds_them() {
     let data = Folder::create(dir.path()).unwrap();
     for name in ["rules-5-table", "rules-6-table", "rules-7-text", "rules-7-rollback"] {
         let folder =
-            SessionFolder::at(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name));
+            SessionFolder::at(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name));
         let summary = Summary::load(&data, &folder).unwrap();
         let control = crate::offline::Offline::load(folder).unwrap().state.control;
         assert_eq!((summary.height, summary.tokens), (control.height, control.counted_tokens), "{name}");

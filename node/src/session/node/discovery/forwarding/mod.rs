@@ -165,7 +165,9 @@ impl Forwarding {
             if let Some(wanted) =
                 self.wanted().filter(|wanted| asked.as_ref() != Some(wanted) || Instant::now() >= due)
             {
-                self.when = When::Now;
+                if std::mem::replace(&mut self.when, When::Now) == When::Seen {
+                    self.answer.send_replace(RouterAnswer::Pending);
+                }
                 let pause = self.forward(&wanted, asked.is_none()).await;
                 (asked, due) = (Some(wanted), Instant::now() + pause);
             }
