@@ -201,6 +201,8 @@ fn a_successor_keeps_repeated_settings_and_takes_another_link() {
         let link = printed(&folder, &format!("{next} {flags}")).0.extensions().planned_link;
         assert_eq!(link.map(|link| (link.up, link.down)), expected, "{flags}");
     }
+    // Links of half the planned bandwidth are admitted.
+    assert_eq!(printed(&folder, &format!("{next} --peer-up 80kbit")).0.slowest_link, 5_000);
 }
 
 #[test]

@@ -105,7 +105,7 @@ pub(crate) fn check_share(
         around.steps_per_second,
         100.0 * share,
         manifest.method.encoding(),
-        plan.steps,
+        request.overrides.period.unwrap_or(plan.steps),
         manifest.combine,
         if manifest.features().forwarding { ", voters forward the updates" } else { "" },
         manifest.max_contributors,

@@ -245,7 +245,9 @@ impl Requested {
 
     /// Whether enough is known about the peers to change a preset for them.
     fn has_forecast(&self, draft: &Manifest) -> bool {
-        draft.model.is_of_texts() && (self.peers.count.is_some() || self.peers.has_speed())
+        let [links, home] =
+            [self.peers, ExpectedPeers::default()].map(|peers| peers.circumstances(draft).lines);
+        draft.model.is_of_texts() && (self.peers.count.is_some() || self.peers.has_speed() || links != home)
     }
 
     fn has_open_period(&self) -> bool {

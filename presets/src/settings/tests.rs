@@ -176,3 +176,13 @@ fn only_sites_that_fine_tune_with_the_default_method_get_a_small_outer_momentum(
         assert_eq!(manifest.method.nesterov_mut().map(|(eta, mu)| (*eta, *mu)), Some((1.0, expected)));
     }
 }
+
+/// An update has 430 kB, so three copies of it take over 20 s at 500 kbit/s, in which a peer takes 200 steps.
+#[test]
+fn a_slow_link_alone_lengthens_the_period_of_a_named_method() {
+    let mut job = Job::plain(Kind::Scratch, "gpt:tiny");
+    let flags = Overrides { method: Some(MethodName::StreamingDiLoCo), ..Overrides::default() };
+    assert_eq!(job.manifest(flags).method.period(), 15);
+    job.peers.peer_up = Some(Rate::bytes_per_second(62_500));
+    assert!(job.manifest(flags).method.period() >= 200);
+}

@@ -113,6 +113,9 @@ impl Parent {
         extensions.seats = request.seats.or(extensions.seats);
         extensions.planned_link = planned_link(&inherited, request.peers);
         inherited.set_extensions(extensions);
+        if let Some(up) = request.peers.peer_up.and_then(Rate::limit) {
+            inherited.slowest_link = inherited.slowest_link.min(up.div_ceil(2));
+        }
         // An end that nobody asked for follows the schedule.
         let is_default = self.folder.stays_online() && parent.state.control.changed_end().is_none();
         inherited.stop_at.take_if(|_| is_default || request.is_forever);

@@ -120,12 +120,13 @@ fn language(manifest: &Manifest, blob: impl Fn(&Hash) -> PathBuf) -> Result<Valu
         Optimizer::Muon { learning_rate } => Some(Muon::new(learning_rate / training.learning_rate)),
         _ => None,
     };
+    let momentum = manifest.extensions().muon_momentum;
     Ok(json!({
         "config": config,
         "context": manifest.model.context(),
         "lora": lora,
         "sgd": training.optimizer == Optimizer::Sgd,
-        "muon": muon.map(|muon| json!({ "rate": muon.rate, "momentum": muon.momentum })),
+        "muon": muon.map(|muon| json!({ "rate": muon.rate, "momentum": momentum.unwrap_or(muon.momentum) })),
         "betas": [adamw.beta1, adamw.beta2],
         "epsilon": adamw.epsilon,
         "weight_decay": training.weight_decay,

@@ -153,7 +153,7 @@ pub(crate) struct Options {
     pub privacy: PrivacyFlags,
     /// The expected number of training peers. It is used to check that this machine and the slowest allowed link are
     /// sufficient. For a language model, the planner chooses the open settings for this number [default: settings that suit 1 to 64
-    /// peers, with estimates for 4].
+    /// peers, or up to 16 for a small model, with estimates for 4].
     #[arg(help_heading = "Expected peers", long, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: Option<u32>,
     /// The expected upload bandwidth of each peer. With a shared dataset, rounds are paced so that this link can follow [default: 20Mbit].
@@ -168,7 +168,7 @@ pub(crate) struct Options {
     /// The expected download bandwidth of each voter [default: the value of --peer-down].
     #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
     pub voter_down: Option<Rate>,
-    /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 25
+    /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 6
     /// TFLOP/s, at most 10].
     #[arg(help_heading = "Expected peers", long, value_name = "STEPS", value_parser = steps_per_second)]
     pub steps_per_second: Option<f64>,

@@ -61,7 +61,7 @@ pub(crate) struct Options {
     /// Number of training peers [default: 4, in the session that `new` creates for an unknown number].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: Option<u32>,
-    /// Number of training peers that also vote [default: all, at most 16; for its own choice, `new` may take fewer].
+    /// Number of training peers that also vote [default: what `new` chooses for each method, at most 16].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub voters: Option<u32>,
     /// Number of peers that follow without training.
@@ -293,6 +293,8 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
             let object = json!({"event": "recommended", "method": name.as_str(), "reason": reason, "default": default});
             let scope = if default.is_some() && tuned.is_none() {
                 "Best preset, if you pass --method"
+            } else if names[0].is_none() {
+                "Recommended, and what `new` takes without --method"
             } else {
                 "Recommended"
             };

@@ -58,6 +58,9 @@ pub(super) fn object(planned: &Planned) -> Value {
 pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
     let around = &planned[0].around;
     let Peers { contributors, voters, followers } = around.peers;
+    let counts = || planned.iter().map(|one| one.around.peers.voters);
+    let (fewest, most) = (counts().fold(voters, u32::min), counts().fold(voters, u32::max));
+    let voters = if fewest == most { most.to_string() } else { format!("{fewest} to {most}") };
     let training = &planned[0].manifest.training;
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };
     let mut lines = vec![
