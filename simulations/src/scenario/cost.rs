@@ -20,8 +20,20 @@ pub(super) struct CostForm {
 const MAX_PARAMETERS: u64 = 100_000_000_000_000;
 /// No loss is larger.
 const MAX_LOSS: f64 = 1_000.0;
+/// The stand-in of a model with more parameters than this ...
+const LARGE: u64 = 1 << 31;
+/// ... has a layer for each so many of them, up to this many layers.
+const PER_LAYER: u64 = 1 << 27;
+const MAX_LAYERS: u64 = 64;
 
 impl CostForm {
+    /// The layers that the stand-in needs. Timeouts allow at most a second for each of its bytes, so too small a stand-in would
+    /// abort transfers that the real session completes.
+    pub fn least_layers(&self, fragments: u16) -> u16 {
+        let layers = if self.parameters > LARGE { MAX_LAYERS.min(self.parameters / PER_LAYER) } else { 1 };
+        (layers as u16).next_multiple_of(fragments.max(1))
+    }
+
     pub fn model(&self) -> Result<CostModel, ScenarioError> {
         if !(1..=MAX_PARAMETERS).contains(&self.parameters) {
             return Err(wrong("cost-model.parameters", format!("must be 1 to {MAX_PARAMETERS}")));

@@ -178,6 +178,8 @@ impl<'a> Draft<'a> {
         let mut requested = Requested::new(start, given, peers);
         (requested.rules, requested.has_pacing) = (scenario.requested_rules(), scenario.sets("pacing"));
         requested.open.aggregation = requested.rules.is_none_or(|rules| rules >= STRICT_RULES);
+        // Earlier releases fine-tuned with Streaming DiLoCo, and a table for it must still apply.
+        requested.open.method = scenario.from.is_none() || !scenario.sets("method.streaming-diloco");
         requested.seats = scenario.in_session("extensions.seats.value");
         requested.has_overheads = scenario.real_costs || scenario.forecast == Some(false);
         Ok(requested)
@@ -282,8 +284,8 @@ impl<'a> Draft<'a> {
     ) -> Result<Manifest, ScenarioError> {
         let (scenario, mut manifest) = (self.scenario, with_session(manifest, fields, name)?);
         refuse_conflicts(&scenario.overrides(name)?, &manifest)?;
-        if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &scenario.cost_model) {
-            stand_in.layers = stand_in.layers.max(manifest.method.fragments());
+        if let (Model::Gpt(stand_in), Some(cost)) = (&mut manifest.model, &scenario.cost_model) {
+            stand_in.layers = stand_in.layers.max(cost.least_layers(manifest.method.fragments()));
         }
         let follows = |path| name.is_some() && !scenario.sets(path);
         if follows("deadline.minimum") {
