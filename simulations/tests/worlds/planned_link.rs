@@ -111,7 +111,9 @@ impl Job {
 
         let Manifest { model, training, method, .. } = &choice.manifest;
         let Model::Gpt(mut stand_in) = setup.manifest.model else { unreachable!() };
-        stand_in.layers = method.fragments();
+        // As in a scenario, the stand-in of a large model has a layer for about 134M parameters.
+        let layers = if model.parameters() > 1 << 31 { model.parameters() >> 27 } else { 1 };
+        stand_in.layers = (layers as u16).next_multiple_of(method.fragments());
         let tokens = self.tokens / u64::from(training.batch * model.context()) * u64::from(stand_in.context);
         let cost = CostModel { parameters: model.parameters(), losses: LossCurve::new(&[(0, 1)]).unwrap() };
         setup.manifest = Manifest {
@@ -178,7 +180,7 @@ fn runs_as_planned(seed: u64) -> bool {
 
 #[test]
 fn late_friends_train_and_the_session_takes_the_planned_time() {
-    assert!([1, 2, 20].into_iter().all(runs_as_planned));
+    assert!([1, 2, 20, 25].into_iter().all(runs_as_planned));
 }
 
 #[test]

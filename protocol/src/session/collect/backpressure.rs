@@ -21,6 +21,8 @@ const MAX_CLOSINGS: usize = 1024;
 const TRIAL_BLOCKS: u64 = 8;
 /// ... and has at least this long, since it reports its head only now and then.
 const MIN_TRIAL: Span = Span::seconds(60);
+/// The least time for each block once a peer has gained little. Small blocks cost it round trips, and not bandwidth.
+const MIN_DOUBLED: Span = Span::seconds(1);
 /// A peer that falls behind more often gets only the time in which the planned link keeps up.
 const MAX_CATCH_UPS: u32 = 2;
 /// A member that is counted in this many rounds in a row starts afresh.
@@ -35,7 +37,7 @@ const MAX_SEEDED: usize = 8;
 pub(super) struct Backpressure {
     /// The height of each recent closing that counted updates. Other blocks cost next to no bandwidth.
     closings: VecDeque<Height>,
-    /// When the time for the last block with such closings began, and their streams.
+    /// When the last block with such closings was applied, and their streams.
     latest: (Time, Vec<u16>),
     peers: BTreeMap<PeerKey, Laggard>,
 }
@@ -93,7 +95,9 @@ impl Backpressure {
         let most = if cx.charter.manifest.combine.encoding().is_some() { MAX_SEEDED } else { MAX_SERVED };
         let copies = served.map(|(_, peer)| peer.copies()).filter(|copies| *copies > 0).take(most);
         let speed = copies.clone().max()?;
-        Some(budget.serving_round(load, copies.sum(), speed).times(1 + u64::from(is_doubled)))
+        let round = budget.serving_round(load, copies.sum(), speed);
+        let least = MIN_DOUBLED.times(cx.charter.lengths.len() as u64);
+        Some(if is_doubled { round.times(2).max(least) } else { round })
     }
 
     /// The earliest time of the next closing.
@@ -180,10 +184,7 @@ impl Collect {
         closings.extend(streams.iter().map(|_| block.height));
         closings.drain(..closings.len().saturating_sub(MAX_CLOSINGS));
         if !streams.is_empty() {
-            // Links also work while the voters decide a block that was held.
-            let deciding =
-                self.slots.held_until.map(|until| now.since(until).min(Span(until.since(latest.0).0 / 2)));
-            *latest = (Time(now.0 - deciding.unwrap_or_default().0), streams);
+            *latest = (now, streams);
         }
         peers.retain(|key, _| cx.is_voter() && counted_rounds(cx, key) < RELIABLE_ROUNDS);
         for key in late_members(cx, &self.slots) {
