@@ -26,8 +26,7 @@ pub enum Step {
 /// Creates a session and lets all friends join it. Returns the steps besides `new` and `join`.
 pub fn gather(friends: &mut Friends, arguments: &Arguments) -> Result<Vec<Step>, Failure> {
     let members = friends.all.len();
-    let method = arguments.method.as_ref().map_or(String::new(), |name| format!(" --method {name}"));
-    let line = format!("driftless new {SESSION} {ENGINE} {PACE} --min-members {members}{method}");
+    let line = format!("driftless new {SESSION} {ENGINE} {PACE} --min-members {members}");
     let new = friends.start_node(CREATOR, &line)?;
     let mut invitation = invitation_in(&new.until("driftless join")?)?;
     let reach = new.until("reach: ")?;

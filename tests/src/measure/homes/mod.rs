@@ -32,9 +32,6 @@ pub struct Arguments {
     /// The creator asks a STUN server as soon as `new` offers that, instead of waiting for a joiner's request.
     #[arg(long)]
     stun_first: bool,
-    /// The training method. On a busy machine choose fedavg, which waits for stragglers.
-    #[arg(long)]
-    method: Option<String>,
     /// The round trip between two homes, in milliseconds.
     #[arg(long)]
     rtt: Option<u64>,
