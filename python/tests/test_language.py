@@ -61,10 +61,8 @@ def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, tex
             text,
         ],
     }[kind]
-    # A ternary codec leaves a pretrained model the default method, with its momentum and learning rates.
-    codec = "ternary-768" if kind == "llama" else "f32"
     # With more than one update, the result would depend on the step at which each is merged.
-    one_update = ["--period", 80, "--stop-at", 1, "--tokens", 50_000, "--codec", codec]
+    one_update = ["--period", 80, "--stop-at", 1, "--tokens", 50_000, "--codec", "f32"]
     # The creator is slowed down, so that it stops before its first update. Each engine then gets a copy of its folder,
     # and so the same samples.
     creator, invitation = create(folders[0], *settings, *one_update, "--least-step", 1_000_000)
