@@ -1,6 +1,7 @@
 """A script's local state: its optimizers, its model's buffers and whatever else it registers.
 
 The trained parameters are not part of it. A script that comes back starts from the session's.
+Local layers have a file of their own, so that they outlast an optimizer that is discarded.
 """
 
 import copy
@@ -12,9 +13,10 @@ from typing import Any, Protocol
 
 import torch
 
+from driftless import _local
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered, sharded_like
-from driftless._parameters import Parameters, persistent_buffers
+from driftless._parameters import Parameters
 
 
 class Stateful(Protocol):
@@ -30,8 +32,10 @@ class Checkpoint:
 
     def __init__(self, folder: Path, group: Group, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]):
         self._path, self._group, self._optimizers = folder / "checkpoint.pt", group, optimizers
-        self._parameters, self._model = parameters, parameters.model
+        self._parameters = parameters
         self.others: list[Stateful] = []
+        # The height of the latest rollback after which the optimizers have started afresh.
+        self.rolled_back_at = 0
         self._writing: threading.Thread | None = None
         self._is_copied = True
 
@@ -41,15 +45,33 @@ class Checkpoint:
         self._is_copied = True
         state = {
             "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
-            "buffers": {name: self._copy(buffer) for name, buffer in persistent_buffers(self._model).items()},
+            "buffers": {name: self._copy(buffer) for name, buffer in self._parameters.buffers().items()},
             "frozen": {name: self._copy(one) for name, one in self._parameters.changed_frozen().items()},
+            "rolled_back_at": self.rolled_back_at,
             "others": self._copy([other.state_dict() for other in self.others]),
         }
+        local = self._copy_local()
         if self._group.rank == 0:
-            self._writing = threading.Thread(target=self._write, args=[state], name="checkpoint")
+            self._writing = threading.Thread(target=self._write, args=[state, local], name="checkpoint")
             self._writing.start()
         if not self._is_copied:
             self.wait()
+
+    def save_local(self) -> None:
+        """Writes only the local layers, and waits for that."""
+        if local := self._copy_local():
+            self.wait()
+            _local.store(local, self._path.with_name(_local.LOCAL_FILE))
+
+    def _copy_local(self) -> dict[str, torch.Tensor]:
+        """Returns nothing on ranks above 0, or if training has diverged."""
+        local = {name: self._copy(one) for name, one in self._parameters.local_state().items()}
+        if self._group.rank != 0:
+            return {}
+        if not all(local[name].isfinite().all() for name in self._parameters.local):
+            logger.warning("the local layers are not finite, so their previous checkpoint is kept")
+            return {}
+        return local
 
     def wait(self) -> None:
         """Waits until the latest checkpoint is on disk."""
@@ -70,9 +92,11 @@ class Checkpoint:
             self._is_copied = False
             return value
 
-    def _write(self, state: dict[str, Any]) -> None:
+    def _write(self, state: dict[str, Any], local: dict[str, torch.Tensor]) -> None:
         temporary = self._path.with_suffix(".tmp")
         try:
+            if local:
+                _local.store(local, self._path.with_name(_local.LOCAL_FILE))
             with temporary.open("wb") as file:
                 torch.save(state, file)
                 file.flush()
@@ -91,7 +115,7 @@ class Checkpoint:
             for optimizer, saved in zip(self._optimizers, state["optimizers"], strict=True):
                 _load_optimizer(optimizer, saved, keep_rates=not any(map(_is_scheduler, self.others)))
             with torch.no_grad():
-                for name, buffer in persistent_buffers(self._model).items():
+                for name, buffer in self._parameters.buffers().items():
                     buffer.copy_(sharded_like(buffer, state["buffers"][name]))
                 for name, values in state.get("frozen", {}).items():
                     tensor = self._parameters.fixed[name]
@@ -100,6 +124,7 @@ class Checkpoint:
                 other.load_state_dict(saved)
         except (LookupError, RuntimeError, ValueError) as error:
             raise self._unusable(error) from error
+        self.rolled_back_at = state.get("rolled_back_at", 0)
         return True
 
     def _read(self) -> Any:

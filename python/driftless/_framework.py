@@ -4,7 +4,7 @@ import contextlib
 import os
 import re
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -36,6 +36,8 @@ class Run:
     samples: int | None
     # The batches of one epoch, if the framework limits them.
     batches: int | None = None
+    # Whether its length is a number of epochs, and it can train on if the other sites make those longer.
+    counts_epochs: bool = False
 
     @property
     def rows(self) -> int | None:
@@ -48,8 +50,9 @@ class Run:
 class Callback:
     """Exchanges updates between a framework's steps."""
 
-    def __init__(self, open_peer: Callable[[Run], _peer.Peer]) -> None:
+    def __init__(self, open_peer: Callable[[Run], _peer.Peer], metrics: Iterable[str] = ()) -> None:
         self._open_peer = open_peer
+        self._metric_names = {metrics} if isinstance(metrics, str) else set(metrics)
         self.peer: _peer.Peer | None = None
         self._steps: Iterator[object] = iter(())
         self._has_step = False
@@ -57,10 +60,13 @@ class Callback:
         self._report: Report | None = None
 
     @classmethod
-    def create(cls: type[Self], name: str, *, private: bool = True, **options: Any) -> Self:
+    def create(
+        cls: type[Self], name: str, *, private: bool = True, metrics: Iterable[str] = (), **options: Any
+    ) -> Self:
         """Creates a session with the keywords of `driftless.create`, and prints its invitation.
 
         Each site has its own dataset, unless `private=False`. By default the session is as long as the trainer's run.
+        `metrics` names those to report besides the loss and the accuracy, such as "dice" for val_dice.
         """
 
         def open_peer(run: Run) -> _peer.Peer:
@@ -68,18 +74,23 @@ class Callback:
             if given["dataset_size"] is None or (run.rows is None and not private):
                 raise DriftlessError("a streaming dataset needs private=True, and max_steps or dataset_size")
             if given.get("epochs") is None:
+                given["_counts_epochs"] = (
+                    run.counts_epochs and bool(run.rows and run.samples) and "stop_at" not in given
+                )
                 given.setdefault("stop_at", run.samples)
             peer = _peer.create(name, run.model, run.optimizers, batch_size=run.batch, private=private, **given)
             if peer.invitation:
                 print(peer.invitation, flush=True)
             return peer
 
-        return cls(open_peer)
+        return cls(open_peer, metrics)
 
     @classmethod
-    def join(cls: type[Self], invitation: str | os.PathLike[str], **options: Any) -> Self:
-        """Joins a session with the keywords of `driftless.join`."""
-        return cls(lambda run: _peer.join(invitation, run.model, run.optimizers, **options))
+    def join(
+        cls: type[Self], invitation: str | os.PathLike[str], *, metrics: Iterable[str] = (), **options: Any
+    ) -> Self:
+        """Joins a session with the keywords of `driftless.join`, and `metrics` as in `create`."""
+        return cls(lambda run: _peer.join(invitation, run.model, run.optimizers, **options), metrics)
 
     def __enter__(self: Self) -> Self:
         return self
@@ -91,6 +102,7 @@ class Callback:
 
     def _open(self, run: Run) -> _peer.Peer:
         self.peer = peer = self._open_peer(run)
+        peer._member.validates_end = True
         if not peer.is_complete and peer.batch_size != run.batch:
             raise DriftlessError(f"this trainer's batch size is {run.batch}, but the session's is {peer.batch_size}")
         is_shared = peer._member.description.get("samples") is not None
@@ -119,7 +131,7 @@ class Callback:
 
     def _begin_validation(self) -> None:
         """The model keeps the certified weights until the next step, so that the framework also saves those."""
-        if self.peer is not None and self._report is None:
+        if self.peer is not None and self._report is None and (self._has_step or self.peer._member.is_listened_to):
             self._report = self._validation.enter_context(self.peer.validate())
             self._has_step &= not self.peer._is_closed
 
@@ -145,7 +157,18 @@ class Callback:
             samples = max(1, count_rows(self.peer._member.group))
         else:
             samples = max(1, len(dataset)) if isinstance(dataset, Sized) else 1
-        self._report(loss, samples=samples, accuracy=accuracy if accuracy is not None and 0 <= accuracy <= 1 else None)
+        named = {}
+        for name in self._metric_names | {self.peer._member.description.get("best_metric") or "loss"}:
+            if name not in ("loss", "accuracy"):
+                # It may be given with its prefix.
+                value = metrics.get(name) if re.fullmatch(_METRIC.format(".+"), name) else None
+                if (value := metric(re.escape(name)) if value is None else value) is None:
+                    raise DriftlessError(
+                        f"no validation metric is called {name!r}; log one as val_{name} or eval_{name}"
+                    )
+                named[name] = value
+        accuracy = accuracy if accuracy is not None and 0 <= accuracy <= 1 else None
+        self._report(loss, samples=samples, accuracy=accuracy, **named)
 
 
 def _reseed(sampler: Any, seed: int) -> bool:

@@ -37,12 +37,14 @@ def options_of(loader: DataLoader[Any]) -> dict[str, Any]:
 class Epochs:
     """Stands in for a DataLoader. Each pass over it yields this peer's batches of the session's next epoch."""
 
-    def __init__(self, dataset: Any, batch_size: int, length: int, one_pass: Callable[[], Iterator[Any]]) -> None:
+    def __init__(
+        self, dataset: Any, batch_size: int, length: Callable[[], int], one_pass: Callable[[], Iterator[Any]]
+    ) -> None:
         self.dataset, self.batch_size, self._length, self._one_pass = dataset, batch_size, length, one_pass
 
     def __len__(self) -> int:
         """The batches of an epoch, for all peers together."""
-        return self._length
+        return self._length()
 
     def __iter__(self) -> Iterator[Any]:
         return self._one_pass()

@@ -15,13 +15,18 @@ from safetensors.torch import save_file
 
 from driftless._checkpoint import Checkpoint
 from driftless._connection import REVISION, Connection
+from driftless._drift import Drift
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group
+from driftless._local import LOCAL_FILE, check_stored
 from driftless._node import Node
-from driftless._opening import Opened, has_taken_part
+from driftless._normalization import Normalization
+from driftless._opening import Opened, has_taken_part, script_folder
+from driftless._optimizers import FreshState
 from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
 from driftless._staging import Staging
+from driftless._validation import Metrics
 
 # A GradScaler skips single steps. This many in a row are worth a warning.
 MAX_SKIPPED_STEPS = 20
@@ -45,16 +50,27 @@ class Member:
         self.has_begun = self.resumed = False
         self._fresh: Sequence[torch.optim.Optimizer] = ()
         self._scales: list[RateScale] = []
+        self._drift = Drift((), ())
+        self._normalization = Normalization(torch.nn.Module(), (), group, Path())
         self._last_loss = 0.0
         self._skipped = 0
         self.unsent_steps = 0
+        self.metrics: Metrics | None = None
+        # Whether `release` is sure to be called, and whether the node of a complete session takes reports until then.
+        self.validates_end = self.is_listened_to = False
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
         """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
         self._parameters, self._staging, self._fresh = parameters, Staging(parameters), optimizers
+        self._fresh_states = [FreshState(optimizer) for optimizer in optimizers]
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
             parameters.arrange(self.description, self.group.lead(lambda: has_taken_part(self.node)))
+        if self.description.get("drift_correction"):
+            own, marker = parameters.exchanged(), Path(self.description["folder"], "fixed-statistics")
+            self._drift = Drift([own[one["name"]] for one in self.description["tensors"]], optimizers)
+            averaged = [own[one["name"]] for one in self.description.get("statistics", [])]
+            self._normalization = Normalization(parameters.model, averaged, self.group, marker)
 
     def keep_rest(self) -> None:
         """Stores the tensors that `driftless export` cannot get from the session."""
@@ -64,6 +80,7 @@ class Member:
             path.parent.mkdir(exist_ok=True)
             save_file(tensors, path.with_suffix(".new"), metadata=tied or None)
             path.with_suffix(".new").replace(path)
+        self.checkpoint.save_local()
 
     def begin(self, rows: int, lookahead: int, obeys_limits: bool = False) -> None:
         """Loads the checkpoint, and tells the node that this script can train.
@@ -75,7 +92,8 @@ class Member:
         self.resumed = self.checkpoint.load()
         self.has_begun = True
         pid = os.getpid() if obeys_limits else None
-        self._send({"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": REVISION, "pid": pid})
+        ready = {"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": REVISION, "pid": pid}
+        self._send({**ready, "validates_end": self.validates_end})
 
     def next_order(self) -> dict[str, Any] | None:
         """Serves the node until it wants training steps. Returns None once the session has ended."""
@@ -89,6 +107,7 @@ class Member:
         is_written = False
         while not self.has_ended:
             command = self.group.lead(lambda: self._receive(self._next_command))
+            self._take_metrics(command)
             match command["command"]:
                 case kind if kind == last:
                     return command, is_written
@@ -98,11 +117,17 @@ class Member:
                 case "write" | "add" as kind:
                     self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")
                     is_written = True
+                case "gradient":
+                    self._drift.send_mean(self._send)
+                case "correction":
+                    self._drift.receive_correction(self._fill)
                 case "save":
                     self.checkpoint.save()
                     self._send(torch.zeros(1, dtype=torch.uint8, device="cpu"))
                 case "end":
+                    self.checkpoint.save_local()
                     self.has_ended, self.is_complete = True, command["complete"]
+                    self.is_listened_to = command.get("listens", False)
                     if command["error"]:
                         raise DriftlessError(command["error"])
                     if not self.is_complete and self.group.rank == 0:
@@ -121,23 +146,55 @@ class Member:
 
         return give_back
 
-    def report(self, loss: float, accuracy: float | None, samples: int) -> None:
-        """Sends the metrics of the borrowed parameters."""
-        self._send({"request": "report", "loss": loss, "accuracy": accuracy, "samples": samples})
+    def report(self, loss: float, accuracy: float | None, samples: int, /, **named: float) -> None:
+        """Sends the metrics of the borrowed or the final parameters. For the latter, rank 0 waits for the others'."""
+        self._send({"request": "report", "loss": loss, "accuracy": accuracy, "samples": samples, "named": named})
+        if self.is_listened_to and self._connection is not None:
+            answer: dict[str, Any] = {}
+            with contextlib.suppress(EOFError):
+                answer = self._connection.receive(self.node.show_log)
+            if "metrics" not in answer:
+                logger.warning("the node has stopped, so the final metrics were not pooled")
+            self._take_metrics(answer)
+
+    def _take_metrics(self, command: dict[str, Any]) -> None:
+        if pooled := command.get("metrics"):
+            self.metrics = Metrics._from_message(pooled)
 
     def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
-        self.description["stop_at"] = order.get("stop_at", self.description["stop_at"])
+        self.description |= {key: order[key] for key in ("stop_at", "epoch_samples") if key in order}
         warms_up = order["progress"][0] > 0 and not self.resumed
         self._scales += [RateScale(optimizer, warms_up) for optimizer in self._fresh]
         self._fresh = ()
         for scale in self._scales:
             scale.factor = order.get("rate_factor", 1.0)
+        rolled_back_at = max(order.get("rolled_back_at", 0), self.checkpoint.rolled_back_at)
+        if order.get("afresh") or rolled_back_at > self.checkpoint.rolled_back_at:
+            if self._parameters.local and rolled_back_at > self.checkpoint.rolled_back_at and self.group.rank == 0:
+                logger.warning(
+                    "a rollback does not restore local layers; if they are damaged, stop and delete %s",
+                    Path(self.description["folder"], LOCAL_FILE),
+                )
+            self.checkpoint.rolled_back_at = rolled_back_at
+            self._start_afresh()
+        if self.description["stop_at"] and self._normalization.before_steps(order["progress"][0]):
+            for scale in self._scales:
+                scale.warm_up()
         if "tokens" in order:
             order["tokens"] = torch.empty(order["tokens"], dtype=torch.int32, device="cpu")
             self._fill(order["tokens"])
         if self.group.rank == 0:
             self.node.note_progress()
         return order
+
+    def _start_afresh(self) -> None:
+        """Forgets what the steps before a rollback or a dropped update have left behind, since it may be damaged."""
+        self._drift.forget()
+        self._normalization.forget()
+        for state in self._fresh_states:
+            state.restore()
+        for scale in self._scales:
+            scale.warm_up()
 
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
@@ -151,6 +208,7 @@ class Member:
             self._parameters.repair_statistics()
             means = array("f", (mean if math.isfinite(mean) else self._last_loss for mean in means))
         self._last_loss = means[-1]
+        self._normalization.after_steps(len(means))
         self._send({"request": "losses"}, means.tobytes())
 
     def _count_skipped(self, losses: Sequence[float]) -> None:
@@ -199,6 +257,8 @@ class Member:
         """Ends the session on this peer. After a crash, a node that others depend on keeps running."""
         for scale in self._scales:
             scale.remove()
+        self._drift.remove()
+        self._normalization.release()
         # After an error, other ranks may not take part in collective operations.
         can_save = error is None or (not isinstance(error, Exception) and self.group.size == 1)
         try:
@@ -207,10 +267,20 @@ class Member:
             if self.has_begun:
                 self.checkpoint.wait()
         finally:
-            if self._connection is not None:
-                self._connection.close()
-            if self.group.rank == 0:
-                self._stop_node(has_crashed=isinstance(error, Exception))
+            if not self.is_listened_to:
+                self._disconnect(has_crashed=isinstance(error, Exception))
+
+    def release(self) -> None:
+        """Completes `close` if the node has stayed for the final model's metrics."""
+        if self.is_listened_to:
+            self.is_listened_to = False
+            self._disconnect(has_crashed=False)
+
+    def _disconnect(self, has_crashed: bool) -> None:
+        if self._connection is not None:
+            self._connection.close()
+        if self.group.rank == 0:
+            self._stop_node(has_crashed)
 
     def _stop_node(self, has_crashed: bool) -> None:
         status = self.node.status() if has_crashed else None
@@ -228,7 +298,7 @@ class Member:
     def load_certified(self, is_final: bool) -> str:
         """Replaces the model's tensors by the latest certified ones. Returns their state's digest.
 
-        At the start, frozen tensors also get back the values that an earlier run has given them.
+        At the start, frozen tensors and local layers also get back the values that an earlier run has given them.
         """
         parent = self.node.folder if self.group.rank == 0 else None
         # Windows cannot delete a file that is open.
@@ -246,6 +316,9 @@ class Member:
             digest, shapes = self.group.lead(export)
             parameters, own = self._parameters, self._parameters.exchanged()
             parameters.check({name: shapes[name] for name in parameters.trained if name in shapes}, parameters.frozen)
+            if local := parameters.local_state():
+                check_stored(local, shapes, self.group.lead(lambda: script_folder(self.node)))
+                own = {name: one for name, one in own.items() if name not in local} if is_final else own | local
             parameters.prepare_to_write()
             file: Any = files.enter_context(safe_open(path, framework="pt")) if self.group.rank == 0 else None
             for name, tensor in (own if is_final else own | parameters.fixed).items():

@@ -153,8 +153,12 @@ def mark_complete(node: Node) -> None:
     _options_path(node).with_name("complete").touch()
 
 
+def script_folder(node: Node) -> Path:
+    return node.folder / "sessions" / node.session / "trainer"
+
+
 def _options_path(node: Node) -> Path:
-    return node.folder / "sessions" / node.session / "trainer" / "options.json"
+    return script_folder(node) / "options.json"
 
 
 def _stored_options(node: Node) -> dict[str, Any] | None:

@@ -15,6 +15,7 @@ from torch import nn
 
 from driftless._errors import DriftlessError, logger
 from driftless._group import gathered, is_sharded, sharded_like
+from driftless._local import Layers, names_of
 
 # The number of differences that an error lists.
 _LISTED = 5
@@ -23,6 +24,7 @@ _LISTED = 5
 _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _SMALL, _BUFFER_SHARE = 1 << 14, 64
 _MOST_REST_BYTES = 1 << 28
+_SAME_LOCAL = "Pass the layers that the creator keeps local, and none that it shares, as in local=[model.head]"
 
 
 def unwrapped(model: nn.Module) -> nn.Module:
@@ -81,9 +83,20 @@ def _check_types(tensors: Mapping[str, torch.Tensor], trained: Mapping[str, torc
 
 
 class Parameters:
-    """The trained tensors by name, the fingerprints of the frozen ones, and the buffers that are averaged."""
+    """The trained tensors by name, the fingerprints of the frozen ones, and the buffers that are averaged.
 
-    def __init__(self, model: nn.Module, trained: Mapping[str, torch.Tensor], frozen: Mapping[str, str]) -> None:
+    The parameters of `local` layers are neither `trained` nor `frozen`.
+    """
+
+    def __init__(
+        self,
+        model: nn.Module,
+        trained: Mapping[str, torch.Tensor],
+        frozen: Mapping[str, str],
+        local: Iterable[str] = (),
+    ) -> None:
+        self._local_names = set(local)
+        self.local = {name: one for name, one in named(model.named_parameters()).items() if name in self._local_names}
         self.model, self.trained, self.frozen = model, dict(trained), dict(frozen)
         self.fixed = {name: one for name, one in named(model.named_parameters()).items() if name in frozen}
         self._samples = {name: _sample(one) for name, one in self.fixed.items()}
@@ -94,7 +107,11 @@ class Parameters:
 
     @classmethod
     def of(
-        cls, model: nn.Module, optimizers: Sequence[torch.optim.Optimizer], unfreeze: Iterable[nn.Module | torch.Tensor]
+        cls,
+        model: nn.Module,
+        optimizers: Sequence[torch.optim.Optimizer],
+        unfreeze: Iterable[nn.Module | torch.Tensor],
+        local: Layers = (),
     ) -> "Parameters":
         """Those of a script's model. Tied weights are listed once."""
         # DDP has already made its buffers for the gradients' types.
@@ -115,27 +132,46 @@ class Parameters:
         if not {id(one) for each in optimizers for group in each.param_groups for one in group["params"]} <= known:
             raise DriftlessError(
                 "the optimizer has parameters that are not the model's; create it after the model is moved or sharded. "
-                "If a loss has some, pass nn.ModuleDict({'model': model, 'loss': loss}) as the model"
+                "If a loss has some, pass nn.ModuleDict({'model': model, 'loss': loss}) as the model. Layers that "
+                "are to stay at this site must be part of the model too, and listed as in local=[model.head]"
             )
+        kept = names_of(local, named(model.named_buffers()) | tensors)
+        tensors = {name: one for name, one in tensors.items() if name not in kept}
+        trained = {name: one for name, one in trained.items() if name not in kept}
+        if not trained:
+            raise DriftlessError("local covers every trained parameter; list only the layers that stay at this site")
         frozen = {name: fingerprint(one) for name, one in tensors.items() if name not in trained and _is_used(name)}
-        return cls(model, trained, frozen)
+        return cls(model, trained, frozen, kept)
+
+    def buffers(self) -> dict[str, torch.Tensor]:
+        """The persistent buffers outside the local layers."""
+        return {name: one for name, one in persistent_buffers(self.model).items() if name not in self._local_names}
+
+    def local_state(self) -> dict[str, torch.Tensor]:
+        """The parameters and persistent buffers of the local layers."""
+        buffers = persistent_buffers(self.model) if self._local_names else {}
+        return self.local | {name: one for name, one in buffers.items() if name in self._local_names}
 
     def share(self, names: Iterable[str]) -> None:
         """Lets these buffers leave a site with private data, besides the statistics of PyTorch's normalization."""
-        self._shared, buffers = {names} if isinstance(names, str) else set(names), persistent_buffers(self.model)
+        self._shared, buffers = {names} if isinstance(names, str) else set(names), self.buffers()
         for name in sorted(self._shared):
+            if name in self._local_names:
+                raise DriftlessError(f"{name!r} is both in local and in shared_buffers; remove it from one of them")
             if name not in buffers or not buffers[name].is_floating_point() or buffers[name].element_size() > 4:
                 raise DriftlessError(f"shared_buffers lists {name!r}, but the model has no such buffer of float32")
         layers = (one for one in self.model.modules() if isinstance(one, nn.modules.batchnorm._NormBase))
         statistics = {id(getattr(layer, name)) for layer in layers for name in _STATISTICS}
         self._shared |= {name for name, one in buffers.items() if id(one) in statistics}
 
-    def initial(self, has_local_buffers: bool, is_private: bool, keep: bool) -> Callable[[Path], None]:
+    def initial(
+        self, has_local_buffers: bool, is_private: bool, keep: bool, pools_epochs: bool
+    ) -> Callable[[Path], None]:
         """Gathers what a session starts from, and returns a function that writes it for `driftless new --tensors`.
 
         Ranks that do not `keep` it only take part.
         """
-        buffers = {} if has_local_buffers else persistent_buffers(self.model)
+        buffers = {} if has_local_buffers else self.buffers()
         buffers = {name: one for name, one in buffers.items() if name in self._shared or not is_private}
         room = max(_SMALL, sum(one.numel() for one in self.trained.values()) // _BUFFER_SHARE)
         statistics = {}
@@ -145,6 +181,7 @@ class Parameters:
             elif one.is_floating_point() and one.element_size() <= 4 and one.numel() <= room and one.isfinite().all():
                 statistics[name], room = one, room - one.numel()
         metadata = {
+            "pooled_epochs": json.dumps(pools_epochs),
             "frozen": json.dumps(self.frozen),
             "statistics": json.dumps(list(statistics)),
             "constants": json.dumps(
@@ -159,10 +196,12 @@ class Parameters:
         """Checks that this is the session's model, and adopts its order of tensors."""
         shapes = {tensor["name"]: tensor["shape"] for tensor in description["tensors"]}
         self.check(shapes, {name: one for name, one in description["frozen"].items() if _is_used(name)})
-        buffers = persistent_buffers(self.model)
+        buffers = self.buffers()
         for tensor in description.get("statistics", []):
             name = tensor["name"]
             shapes[name] = tensor["shape"]
+            if name in self._local_names:
+                raise DriftlessError(f"{name!r} is local here, but averaged in the session. {_SAME_LOCAL}")
             if name not in buffers or list(buffers[name].shape) != shapes[name]:
                 raise DriftlessError(f"this model is not the session's, which has a buffer {name!r} of {shapes[name]}")
         if description.get("samples") is None and description.get("language") is None:
@@ -236,11 +275,12 @@ class Parameters:
     def rest(self) -> tuple[dict[str, torch.Tensor], dict[str, str]]:
         """What `driftless export` needs for a whole state_dict: the other tensors, and the tensor of each tied name."""
         tensors, tied = {}, {}
-        first = {id(one): name for name, one in self.trained.items()}
+        stored = self.trained | self.local_state()
+        first = {id(one): name for name, one in stored.items()}
         for name, one in named(self.model.state_dict(keep_vars=True).items()).items():
             if isinstance(one, torch.Tensor) and first.setdefault(id(one), name) != name:
                 tied[name] = first[id(one)]
-            elif isinstance(one, torch.Tensor) and name not in self.trained:
+            elif isinstance(one, torch.Tensor) and name not in stored:
                 tensors[name] = one
         # A large frozen base is not copied.
         if sum(one.numel() * one.element_size() for one in tensors.values()) > _MOST_REST_BYTES:
@@ -255,12 +295,16 @@ class Parameters:
         differences = []
         for name in sorted({*shapes, *frozen, *own, *self.frozen}):
             here, there = state(name, own, self.frozen), state(name, shapes, frozen)
+            here = "local" if name in self.local else here
             if here != there:
                 differences.append(f"{name!r} is {here} here, but {there} in the session")
             elif self.frozen.get(name) != frozen.get(name):
                 differences.append(f"{name!r} is frozen with other values than in the session")
         if len(differences) > _LISTED:
             differences[_LISTED:] = [f"and {len(differences) - _LISTED} more"]
+        theirs = {*shapes, *frozen}
+        if self.local.keys() & theirs or {*own, *self.frozen} > theirs:
+            differences.append(_SAME_LOCAL)
         if differences:
             raise DriftlessError("\n  ".join(["this model is not the session's:", *differences]))
 

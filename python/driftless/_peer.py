@@ -19,13 +19,14 @@ from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
 from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of
+from driftless._local import Layers
 from driftless._member import Member
-from driftless._optimizers import Optimizers, rates_of, settings_of, without_wrappers
+from driftless._optimizers import Optimizers, adds_noise, rates_of, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
 from driftless._rows import dataset_rows, stated_rows, training_rows
-from driftless._validation import Report
+from driftless._validation import Metrics, Report
 
 
 def create(
@@ -37,24 +38,31 @@ def create(
     batch_size: int,
     epochs: int | None = None,
     unfreeze: Iterable[nn.Module | torch.Tensor] = (),
+    local: Layers = (),
     local_buffers: bool = False,
     shared_buffers: Iterable[str] = (),
+    drift_correction: bool = True,
     **options: Any,
 ) -> "Peer":
     """Creates a session that starts from the model's parameters, or resumes the session of this name.
 
     `batch_size` is per rank. The session ends when all peers together have trained for `epochs` passes over
-    `dataset_size` samples; with `private=True`, when the sites have on average. `unfreeze` lists what is frozen now
-    and will be trained later. With `local_buffers`, each peer keeps its own running statistics. In a private session,
+    `dataset_size` samples; with `private=True`, a pass follows from the rows of all sites.
+    `unfreeze` lists what is frozen now and will be trained later, and `local` the layers that never leave this peer.
+    With `local_buffers`, each peer keeps its own running statistics. In a private session,
     other buffers stay local unless every site names them in `shared_buffers`. The other keywords are the options of
-    `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
+    `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`. `drift_correction=False` keeps
+    the sites' mean gradients out of their updates.
     """
     Peer._close_abandoned(name, options)
     group, (model, optimizers) = Group(), without_wrappers(model, optimizer)
-    parameters = Parameters.of(model, optimizers, unfreeze)
+    parameters = Parameters.of(model, optimizers, unfreeze, local)
     parameters.share(shared_buffers)
+    # A callback states its epochs in samples. Opacus fits its noise to the length, which therefore must not grow.
+    pools_epochs = options.pop("_counts_epochs", epochs is not None) and not adds_noise(optimizer)
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
-    save = parameters.initial(local_buffers, bool(options.get("private")), keep=group.rank == 0)
+    options.setdefault("no_drift_correction", not drift_correction)
+    save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
     return peer._registered(name, options)
 
@@ -65,6 +73,7 @@ def join(
     optimizer: Optimizers,
     *,
     unfreeze: Iterable[nn.Module | torch.Tensor] = (),
+    local: Layers = (),
     shared_buffers: Iterable[str] = (),
     **options: Any,
 ) -> "Peer":
@@ -80,7 +89,7 @@ def join(
         )
     Peer._close_abandoned(invitation, options)
     model, optimizers = without_wrappers(model, optimizer)
-    parameters = Parameters.of(model, optimizers, unfreeze)
+    parameters = Parameters.of(model, optimizers, unfreeze, local)
     parameters.share(shared_buffers)
     peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
     return peer._registered(invitation, options)
@@ -115,6 +124,7 @@ class Peer:
         self._rows, self._first_rates = 0, rates_of(optimizers)
         self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
         self._member = member = Member(group, open_session)
+        self._first_epoch = member.description.get("epoch_samples")
         try:
             member.adopt(parameters, optimizers)
             script = {
@@ -143,15 +153,16 @@ class Peer:
         return self
 
     def __enter__(self) -> "Peer":
-        self._is_in_with = True
+        self._is_in_with = self._member.validates_end = True
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
         self._close(error)
+        self._member.release()
 
     def close(self) -> None:
         """Stops training on this peer, and loads the certified model, unless the script has just loaded another one."""
-        self._close(None)
+        self.__exit__(None, None, None)
 
     def end(self) -> None:
         """Ends the session for all peers, as early stopping needs, and closes this one. Only its creator can."""
@@ -178,16 +189,27 @@ class Peer:
             member.keep_rest()
             if changed := list(self._parameters.changed_frozen()):
                 self._warn(f"frozen tensors that the script changes, such as {changed[0]!r}, differ between peers")
+        if member.is_complete and self._taken > 0:
+            self._report_unused_rows()
         if member.is_complete and member.description and member.group.rank == 0:
             _opening.mark_complete(member.node)
         if is_replaced:
             self._warn("the model keeps the weights that the script has loaded; the session does not have them")
         else:
             self.digest = member.load_certified(is_final=True)
+            self._version = self._parameters.version()
 
     def _report_unsent(self) -> None:
         if unsent := self._member.unsent_steps:
             self._warn(f"the last {unsent} of this peer's {self._taken} steps were not sent yet, and are dropped")
+
+    def _report_unused_rows(self) -> None:
+        epoch, end = self._member.description.get("epoch_samples"), self._member.description.get("stop_at")
+        if epoch and end and self._rows > max(2 * epoch, end, self._taken * self._samples_per_step):
+            self._warn(
+                f"the session has ended after {end} samples a site, before this one has seen its {self._rows} rows "
+                "once; its creator can choose a longer one with epochs or stop_at"
+            )
 
     def _warn(self, text: str) -> None:
         if self._member.group.rank == 0 and text not in self._warned:
@@ -220,6 +242,11 @@ class Peer:
         return self._member.is_complete
 
     @property
+    def metrics(self) -> Metrics | None:
+        """The latest validation on which the sites have reported, pooled. It arrives between the following steps."""
+        return self._member.metrics
+
+    @property
     def batch_size(self) -> int:
         """The session's batch size per rank."""
         return int(self._member.description.get("batch", 0))
@@ -245,7 +272,7 @@ class Peer:
         return min(int(self._progress * end / rows + 1e-6), math.ceil(end / rows) - 1)
 
     def _epoch_samples(self, rows: int) -> int:
-        """Sites with different numbers of `rows` have the creator's epoch."""
+        """Sites with different numbers of `rows` have the same epoch."""
         return int(self._member.description.get("epoch_samples") or max(1, rows))
 
     @property
@@ -297,7 +324,9 @@ class Peer:
                     batch = send_to_device(batch, device)
                 yield batch
 
-        batches = math.ceil(self._epoch_samples(rows) / self._samples_per_step)
+        def batches() -> int:
+            return math.ceil(self._epoch_samples(rows) / self._samples_per_step)
+
         return Epochs(loader.dataset, self.batch_size, batches, one_pass)
 
     def _length(self, dataset: Dataset[Any]) -> int:
@@ -388,15 +417,15 @@ class Peer:
 
     @contextlib.contextmanager
     def validate(self) -> Iterator[Report]:
-        """Gives the model the latest certified weights for a block of code, and then this peer's own again.
+        """Gives the model certified weights for a block of code, and then this peer's own again.
 
-        It yields a function for their metrics, which `driftless status` shows. Before and after the training loop the
-        model has certified weights anyway, and metrics are not recorded.
+        They are the latest, or recent ones that other sites have measured. It yields a function for their metrics.
+        After the loop, inside `with peer`, that reports on the final model, and waits for the other sites' reports.
         """
         self._check_own_weights()
         if self._member.has_begun and not self._is_closed:
             self._borrow()
-        report = Report(self._member.report if self._give_back else lambda *_: None)
+        report = Report(self._report, self._member.description.get("best_metric"))
         try:
             yield report
         finally:
@@ -404,6 +433,15 @@ class Peer:
             if self._give_back is not None:
                 self._give_back()
                 self._give_back, self._version = None, self._parameters.version()
+
+    def _report(self, *values: Any, **named: float) -> None:
+        has_final_weights = self.digest is not None and self._version == self._parameters.version()
+        if self._give_back is not None or (self._member.is_listened_to and has_final_weights):
+            self._member.report(*values, **named)
+        elif self._member.is_listened_to:
+            self._warn("the model no longer has the session's final weights, so its metrics were not reported")
+        elif self._member.has_begun:
+            self._warn("this peer is closed, so these metrics were not reported; validate inside `with peer`")
 
     def _borrow(self) -> None:
         """The node listens to a script only while it waits for its steps."""
@@ -416,7 +454,7 @@ class Peer:
                 raise
         self._version = self._parameters.version()
         if self._member.has_ended:
-            self.close()
+            self._close(None)
 
     def _check_own_weights(self) -> None:
         if self._give_back is not None:
@@ -445,7 +483,7 @@ class Peer:
             if self._is_in_step:
                 raise DriftlessError("call peer.step(loss) after each batch, before the next one is loaded")
             if not self._steps and not self._take_order():
-                self.close()
+                self._close(None)
                 return
             self._progress, indices = self._steps[0]
             epoch = self.epoch if epoch is None else epoch
@@ -478,7 +516,11 @@ class Peer:
         is_behind = self._progress * (self.total_steps or 0) > 1.5 * self._taken + 20
         has_scheduler = any("initial_lr" in one.param_groups[0] for one in self._optimizers)
         has_scheduler |= rates_of(self._optimizers) != self._first_rates
-        if is_behind and has_scheduler and not (self._schedules or self._is_progress_used or self._member.resumed):
+        if not has_scheduler or self._schedules or self._is_progress_used or self._member.resumed:
+            return
+        if self._first_epoch and not 0.9 < self._epoch_samples(self._rows) / self._first_epoch < 1.1:
+            self._warn("the sites' rows have changed the session's steps; call peer.schedule(scheduler) to follow them")
+        elif is_behind:
             self._warn(
                 "this peer takes only some of the session's steps, so a scheduler that counts them will not reach its "
                 "end; call peer.schedule(scheduler) before the loop, or compute the rate from peer.progress"

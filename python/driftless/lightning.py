@@ -25,7 +25,8 @@ class DriftlessCallback(Callback, lightning.Callback):
             raise DriftlessError("this needs one DataLoader with a batch_size")
         batch, steps = loader.batch_size * trainer.accumulate_grad_batches, trainer.estimated_stepping_batches
         samples = int(steps) * batch * trainer.world_size if 0 < steps < float("inf") else None
-        peer = self._open(Run(pl_module, trainer.optimizers, loader, batch, samples, _limit(trainer)))
+        counts_epochs = trainer.max_steps < 0
+        peer = self._open(Run(pl_module, trainer.optimizers, loader, batch, samples, _limit(trainer), counts_epochs))
         self._counted_loader = loader
         for config in trainer.lr_scheduler_configs if peer.total_steps else []:
             length = steps if config.interval == "step" else trainer.max_epochs or 0
@@ -53,9 +54,9 @@ class DriftlessCallback(Callback, lightning.Callback):
 
     def on_validation_start(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
         self._validated_batches = Counter()
-        if self._has_step:
-            self._begin_validation()
-            trainer.should_stop |= not self._has_step
+        had_step = self._has_step
+        self._begin_validation()
+        trainer.should_stop |= had_step and not self._has_step
 
     def on_validation_batch_end(
         self,

@@ -79,8 +79,8 @@ def test_a_smaller_site_that_pauses_is_in_every_round_and_has_the_sessions_epoch
     creator = create(folders[0], *large, private=True, start_with=2, epochs=3, period=16)
     joiner = driftless.join(creator.invitation, *small, dir=folders[1])
     runs = [in_background(run, creator, *large, 512, 0), in_background(run, joiner, *small, 256, 5)]
-    assert runs[0].result() == runs[1].result() == (64, True, creator.digest)
-    assert [one["tokens"] for one in contributions(folders[0])] == [16 * 8] * 2 * 12
+    assert runs[0].result() == runs[1].result() == (54, True, creator.digest)
+    assert [one["tokens"] for one in contributions(folders[0])] == [16 * 8] * 2 * 11
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")

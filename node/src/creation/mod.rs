@@ -17,6 +17,7 @@ pub(crate) mod compatibility;
 pub(crate) mod config;
 pub(crate) mod disclosure;
 mod draft;
+mod epochs;
 pub(crate) mod fine_tuning;
 pub(crate) mod forecast;
 pub(crate) mod hub;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use data_encoding::BASE64;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::agreed::membership::ControlPage;
@@ -31,7 +32,7 @@ pub(crate) struct Activity {
     pub tokens: u64,
     /// The mean speed of the members that have been counted.
     pub steps_per_second: Option<f64>,
-    /// The end that the owner has set, in tokens.
+    /// The end that the owner or the sites' rows have set, in tokens.
     pub end: Option<u64>,
     /// The period that the owner has set.
     pub period: Option<u32>,
@@ -69,7 +70,8 @@ pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Insp
             .filter(|speed| *speed > 0.0)
             .collect();
         let steps_per_second = (!speeds.is_empty()).then(|| speeds.iter().sum::<f64>() / speeds.len() as f64);
-        let (end, period) = (page.changed_end(), page.changed_periods().next());
+        let end = Charter::new(manifest.manifest().clone()).ok().and_then(|charter| charter.moved_end(&page));
+        let period = page.changed_periods().next();
         Activity {
             members: page.members.len() as u32,
             tokens: page.counted_tokens,

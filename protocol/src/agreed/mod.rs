@@ -13,6 +13,7 @@ pub mod committee;
 pub mod control;
 pub mod coordination;
 pub mod election;
+mod epochs;
 pub(crate) mod grant;
 pub mod invitation;
 pub mod limits;

@@ -62,7 +62,7 @@ impl Charter {
     /// The counted tokens at which the session ends.
     #[doc(hidden)]
     pub fn stop_at(&self, control: &ControlPage) -> Option<u64> {
-        control.changed_end().or(self.manifest.stop_at)
+        self.moved_end(control).or(self.manifest.stop_at)
     }
 
     /// Whether this is the session's last state.
@@ -75,7 +75,7 @@ impl Charter {
     #[doc(hidden)]
     pub fn schedule_tokens(&self, control: &ControlPage) -> u64 {
         let until = |end: u64| end.saturating_sub(control.schedule_start().tokens);
-        control.changed_end().map_or(self.manifest.training.budget_tokens, until).max(1)
+        self.moved_end(control).map_or(self.manifest.training.budget_tokens, until).max(1)
     }
 
     /// The inner steps between two exchanges of a fragment.

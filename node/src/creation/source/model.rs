@@ -148,6 +148,10 @@ fn draft(
         let mut extensions = draft.manifest.extensions();
         extensions.max_site_weight = Some(request.max_site_weight(samples));
         draft.manifest.set_extensions(extensions);
+        if request.epochs.is_some() {
+            let expected = tokens / u64::from(draft.manifest.model.context());
+            crate::creation::epochs::pool(&mut draft.manifest, expected, request, output);
+        }
     }
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use driftless_presets::{external, settings};
+use driftless_presets::{external, settings, sites};
 use driftless_protocol::agreed::manifest::{Data, Extensions, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
@@ -26,6 +26,12 @@ pub(crate) struct Script {
     pub group_size: u16,
     pub outer_learning_rate: Option<f32>,
     pub outer_momentum: Option<f32>,
+    /// Whether sites with their own data may get the drift correction.
+    pub corrects_drift: bool,
+    /// The metric that chooses the best state, and whether higher is better.
+    pub best_metric: Option<String>,
+    pub maximize: bool,
+    pub patience: Option<u16>,
 }
 
 impl Script {
@@ -40,6 +46,7 @@ impl Script {
         let bytes = std::fs::read(path).map_err(files::failed(path))?;
         let (mut table, mut parameters) =
             parse(&bytes).map_err(|reason| CommandError::Failed(format!("{}: {reason}", path.display())))?;
+        let pools_epochs = pools_epochs(&bytes);
         drop(bytes);
         let mut statistics: u64 = table.statistics.iter().map(|tensor| tensor.len() as u64).sum();
         let mut config = self.config(request, parameters.len() as u64, statistics > 0, creator)?;
@@ -49,8 +56,7 @@ impl Script {
                 Data::Indexed { samples_per_epoch: samples, start_with: request.sites.minimum.unwrap_or(1) }
             }
         };
-        let outline = config.preset.clone().manifest(config.committee.clone(), data.clone());
-        let is_averaged = Manifest { combine: config.combine, ..outline }.averages_statistics();
+        let is_averaged = outline(&config, &data).averages_statistics();
         if statistics > 0 && (!is_averaged || request.privacy.is_some() || !request.has_newest_rules()) {
             creator.output.note(
                 "warning: with this method, aggregation, privacy budget or rules, buffers such as BatchNorm's statistics stay local, so \
@@ -70,15 +76,43 @@ impl Script {
             .and_then(|json| std::fs::write(&table_path, json));
         written.map_err(files::failed(&table_path))?;
 
-        let mut extensions = Extensions::default();
+        let mut extensions = self.validation_settings(request)?;
         extensions.statistics = statistics;
         extensions.epoch_samples =
             (request.sites.are_private && request.has_newest_rules()).then_some(samples);
+        let mut outline = outline(&config, &data);
+        outline.set_extensions(extensions);
+        sites::set_method(&mut outline, &request.requested(), self.corrects_drift);
+        let (extensions, added) = (outline.extensions(), outline.added_values());
+        if self.corrects_drift
+            && outline.may_correct_drift()
+            && parameters.len() as u64 - statistics > sites::MOST_CORRECTED
+        {
+            creator.output.note(
+                "note: this model trains too many parameters for the drift correction, so it loses accuracy if the sites' data differ",
+            );
+        }
+        parameters.splice(added.start..added.start, added.map(|_| 0.0));
+        (config.preset.model, config.preset.method) = (outline.model, outline.method);
         let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
         let mut draft = SessionConfig { parameters: Some(parameters), ..config }
             .draft_with(data, files, seed, extensions)?;
         draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
+        if pools_epochs {
+            crate::creation::epochs::pool(&mut draft.manifest, samples, request, creator.output);
+        }
         Ok(draft)
+    }
+
+    fn validation_settings(&self, request: &Request) -> Result<Extensions, CommandError> {
+        if self.patience.is_some() && request.privacy.is_some() {
+            let reason = "--patience would stop by this site's validation data, which its privacy budget does not cover; leave it out";
+            return Err(CommandError::Usage(reason.into()));
+        }
+        let mut extensions = Extensions::default();
+        (extensions.best_metric, extensions.maximize) = (self.best_metric.clone(), self.maximize);
+        extensions.patience = self.patience.unwrap_or(0);
+        Ok(extensions)
     }
 
     fn config(
@@ -127,6 +161,22 @@ impl Script {
             }
         }
         Ok(())
+    }
+}
+
+/// Whether a safetensors file's metadata lets the end follow the sites' rows. Only the script knows whether its length is a
+/// number of epochs, and whether it has fitted noise of its own to that.
+fn pools_epochs(bytes: &[u8]) -> bool {
+    SafeTensors::read_metadata(bytes).is_ok_and(|(_, header)| {
+        header.metadata().iter().flatten().any(|(key, value)| key == "pooled_epochs" && value == "true")
+    })
+}
+
+/// A manifest that shows how the session would merge its updates.
+fn outline(config: &SessionConfig, data: &Data) -> Manifest {
+    Manifest {
+        combine: config.combine,
+        ..config.preset.clone().manifest(config.committee.clone(), data.clone())
     }
 }
 

@@ -91,6 +91,9 @@ impl TableModel {
         draft.dataset_memory = dataset_memory;
         draft.manifest.check().map_err(TermsError::from)?;
         draft.manifest = settings::decide(draft.manifest, &requested).manifest;
+        if request.epochs.is_some() {
+            crate::creation::epochs::pool(&mut draft.manifest, samples, request, output);
+        }
         if class_shares.is_some() {
             let mut extensions = draft.manifest.extensions();
             extensions.class_shares = class_shares;

@@ -171,11 +171,16 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
         manifest.set_extensions(extensions);
     }
     let training = &mut manifest.training;
-    training.budget_tokens = control.changed_end().unwrap_or(training.budget_tokens);
+    training.budget_tokens = charter.moved_end(control).unwrap_or(training.budget_tokens);
     training.learning_rate *= control.rate_factor();
     if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
         *learning_rate *= control.rate_factor();
     }
+    // The end is a number of tokens from here on.
+    let mut extensions = manifest.extensions();
+    extensions.pooled_epochs = false;
+    extensions.epoch_samples = charter.pooled_epoch(control).or(extensions.epoch_samples);
+    manifest.set_extensions(extensions);
     manifest.set_owner(None);
     Ok(manifest)
 }

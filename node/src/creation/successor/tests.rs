@@ -139,8 +139,8 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
     let Manifest { name, genesis, origin, .. } = before.clone();
     assert_eq!(Manifest { name, genesis, origin, ..after.clone() }, before);
 
-    // The creator owns the new session, which waits for nobody.
-    let own = ["owner", "recovery", "min_members"];
+    // The creator owns the new session, which waits for nobody and has a fixed end.
+    let own = ["owner", "recovery", "min_members", "pooled_epochs"];
     // These need another model, dataset, committee or method than this session's, and are copied with them.
     let unused = [
         "outer_gain",
@@ -149,6 +149,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "invited_readers",
         "class_shares",
         "statistics",
+        "wide_statistics",
         "forwarding",
         "timed_rounds",
         "epoch_samples",

@@ -112,11 +112,12 @@ impl Hosted {
         &self.manifest.name
     }
 
-    /// The tokens at which it ends, after the owner's changes.
+    /// The tokens at which it ends, after the owner's changes and with the sites' rows.
     pub(super) fn stop_at(&self) -> Option<u64> {
-        let changed =
-            self.running.as_ref().and_then(|running| running.control.roster().head.as_ref()?.1.changed_end());
-        changed.or(self.manifest.stop_at)
+        let moved = self.running.as_ref().and_then(|running| {
+            running.control.roster().head.as_ref().and_then(|(charter, control)| charter.moved_end(control))
+        });
+        moved.or(self.manifest.stop_at)
     }
 
     pub(super) fn owner(&self) -> Option<PeerKey> {

@@ -7,14 +7,16 @@ use std::sync::{Arc, Weak};
 use driftless_compute::{Corpus, shuffled_index};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::PAGE_VALUES;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
-    Engine, EngineFailure, Evaluation, Samples, corrected,
+    Engine, EngineFailure, Evaluation, Samples, corrected, encoded_difference,
 };
 use driftless_shapes::LearningRates;
 use serde_json::{Value, json};
 
 use super::description::shared_length;
+use super::drift::{Drift, pieces};
 use super::port::{Ready, Script, ScriptPort};
 use super::validation;
 
@@ -32,10 +34,15 @@ pub(crate) struct ScriptEngine {
     tensors: Vec<(String, usize, usize)>,
     /// Where each fragment lies in the flat parameters.
     fragments: Vec<Vec<Range<usize>>>,
+    /// Where the sites' mean gradient lies in the first fragment, if the session corrects drift.
+    gradients: Option<Range<usize>>,
+    drift: Drift,
     batches: Batches,
     schedule: LearningRates,
     /// The factor on the learning rates of a script that has its own schedule.
     rate_factor: f32,
+    /// Whether the next steps need a fresh optimizer, even if another script takes them.
+    starts_afresh: bool,
     seed: [u8; 32],
     /// The length of the shared dataset.
     shared: Option<u64>,
@@ -67,9 +74,12 @@ impl ScriptEngine {
             port,
             fragments: charter.layout.locate(&places)?,
             tensors,
+            gradients: manifest.gradients(),
+            drift: Drift::default(),
             batches,
             schedule,
             rate_factor: 1.0,
+            starts_afresh: false,
             seed,
             shared: shared_length(manifest),
             own,
@@ -145,6 +155,11 @@ impl ScriptEngine {
         exchange().map_err(|error| self.disconnect(script, &error))
     }
 
+    /// The places of the gradients, if `range` has them.
+    fn gradients_in(&self, range: &Range<usize>) -> Option<Range<usize>> {
+        self.gradients.clone().filter(|gradients| range.start == 0 && range.end >= gradients.end)
+    }
+
     /// The positions of `steps` steps, and those that probably follow.
     fn positions(&mut self, samples: &Samples, steps: usize) -> (Vec<u64>, Vec<u64>) {
         let mut outlook = self.port.outlook();
@@ -157,6 +172,11 @@ impl ScriptEngine {
             }
         }
     }
+}
+
+/// An older script takes part without a correction.
+fn corrects_drift(script: &Script) -> bool {
+    script.ready.get().is_some_and(Ready::has_third_revision)
 }
 
 fn gone() -> EngineFailure {
@@ -172,10 +192,29 @@ impl Engine for ScriptEngine {
         self.tensors.clone()
     }
 
+    fn named_tensors(&self) -> Vec<(String, usize, usize)> {
+        let mut end = 0;
+        let tensors = self.port.description.table.all().map(|tensor| {
+            end += tensor.len();
+            (tensor.name.clone(), end - tensor.len(), tensor.len())
+        });
+        tensors.collect()
+    }
+
+    fn update_refused(&mut self, failure: &EngineFailure) {
+        if let Some(script) = self.port.script() {
+            // If the script has gone, the node's warning remains.
+            let _ =
+                script.send(&json!({ "command": "end", "complete": false, "error": failure.to_string() }));
+        }
+    }
+
     fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
         let script = self.script(0)?;
         let (positions, upcoming) = self.positions(samples, progress.len());
         let mut command = json!({ "command": "train", "progress": progress });
+        command["afresh"] = self.starts_afresh.into();
+        command["rolled_back_at"] = self.port.outlook().rolled_back_at().into();
         let mut tokens: Vec<u32> = Vec::new();
         match &self.batches {
             Batches::Indices => {
@@ -183,7 +222,9 @@ impl Engine for ScriptEngine {
                 let index = |position: &u64| shuffled_index(self.seed, length, *position);
                 command["indices"] = positions.iter().map(index).collect();
                 command["rate_factor"] = self.rate_factor.into();
-                command["stop_at"] = self.port.outlook().stop_at.into();
+                let has_third_revision = script.ready.get().is_some_and(Ready::has_third_revision);
+                self.port.outlook().length.add_to(&mut command, has_third_revision);
+                command["metrics"] = self.port.validated().pooled.clone();
                 command["upcoming"] = upcoming.iter().map(index).collect();
             }
             Batches::Tokens(corpus) => {
@@ -198,6 +239,7 @@ impl Engine for ScriptEngine {
         }
         let mut losses = vec![0.0_f32; progress.len()];
         self.call(&script, &command, bytemuck::cast_slice(&tokens), bytemuck::cast_slice_mut(&mut losses))?;
+        self.starts_afresh = false;
         match losses.iter().all(|loss| loss.is_finite()) {
             true => Ok(losses),
             false => Err(EngineFailure::NotFinite("the loss".into())),
@@ -210,27 +252,75 @@ impl Engine for ScriptEngine {
         Ok(())
     }
 
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        (self.starts_afresh, self.drift) = (true, Drift::default());
+        Ok(())
+    }
+
     fn learning_rate(&self, progress: f32) -> Option<f32> {
         matches!(self.batches, Batches::Tokens(_)).then(|| self.schedule.learning_rate(progress.into()))
     }
 
+    /// This never returns a gradient, so none gets into an update that the gate builds.
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
-        let (script, command) =
-            (self.script(0)?, json!({ "command": "read", "start": range.start, "end": range.end }));
-        self.call(&script, &command, &[], bytemuck::cast_slice_mut(into))
+        let script = self.script(0)?;
+        pieces(&range, &self.port.description.added).try_for_each(|(Range { start, end }, part)| {
+            let command = json!({ "command": "read", "start": start, "end": end });
+            self.call(&script, &command, &[], bytemuck::cast_slice_mut(&mut into[part]))
+        })
     }
 
     fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure> {
         let script = self.script(values.len())?;
-        let command = json!({ "command": "write", "start": range.start, "end": range.end });
-        self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
+        for (Range { start, end }, part) in pieces(&range, &self.port.description.added) {
+            let command = json!({ "command": "write", "start": start, "end": end });
+            self.call(&script, &command, bytemuck::cast_slice(&values[part]), &mut [])?;
+        }
+        let Some(gradients) = self.gradients_in(&range).filter(|_| corrects_drift(&script)) else {
+            return Ok(());
+        };
+        let correction = self.drift.correction(&values[gradients]);
+        self.call(&script, &json!({ "command": "correction" }), bytemuck::cast_slice(&correction), &mut [])
+    }
+
+    fn encode(
+        &mut self,
+        ranges: &[Range<usize>],
+        outer: Vec<f32>,
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, EngineFailure> {
+        let Some(gradients) = ranges.first().and_then(|range| self.gradients_in(range)) else {
+            return encoded_difference(self, ranges, outer, codec, noise);
+        };
+        let (script, mut gradient) = (self.script(0)?, vec![0.0_f32; gradients.len()]);
+        if corrects_drift(&script) {
+            self.call(
+                &script,
+                &json!({ "command": "gradient" }),
+                &[],
+                bytemuck::cast_slice_mut(&mut gradient),
+            )?;
+        }
+        // The gradients begin with a block of the codec, and statistics follow them only in f32. So the parts can be joined.
+        let mut encode = |part: Range<usize>| {
+            encoded_difference(self, std::slice::from_ref(&part), outer[part.clone()].to_vec(), codec, noise)
+        };
+        let (weights, statistics) = (encode(0..gradients.start)?, encode(gradients.end..outer.len())?);
+        Ok([weights, self.drift.encode(gradient, &outer[gradients], codec, !noise)?, statistics].concat())
     }
 
     fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
-        match self.script_that_adds()? {
-            Some(script) => self.add(&script, ranges, std::iter::once(correction)),
-            None => corrected(self, ranges, correction),
+        self.drift.not_counted();
+        let Some(script) = self.script_that_adds()? else { return corrected(self, ranges, correction) };
+        let mut rest = correction;
+        for range in ranges {
+            let values = rest.split_off(..range.len()).unwrap_or_default();
+            for (place, part) in pieces(range, &self.port.description.added) {
+                self.add(&script, &[place], values.get(part).into_iter())?;
+            }
         }
+        Ok(())
     }
 
     fn add_pages(

@@ -8,10 +8,13 @@
 //! | `loopback` | accepts scripts over TCP, where there are no Unix sockets |
 //! | `description` | what a script learns about the session |
 //! | `engine` | turns the engine's calls into commands to the script |
+//! | `drift` | derives the correction of a site's drift from its gradients |
 //! | `validation` | lends a script the certified parameters between its steps, and takes its metrics |
 
 mod description;
+mod drift;
 mod engine;
+mod length;
 mod loopback;
 mod port;
 mod validation;

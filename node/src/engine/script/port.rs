@@ -10,6 +10,7 @@ use std::time::Duration;
 use driftless_platform::machine::Companion;
 use driftless_platform::{BlockingStream, has_hung_up};
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::Session;
 use driftless_protocol::session::event::Input;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::WeakSender;
 
 use super::Description;
+use super::length::Length;
 use super::loopback::Loopback;
 use super::validation::Validated;
 
@@ -29,7 +31,7 @@ const MAX_LOOKAHEAD: u64 = 1024;
 /// How long the first message may take to be sent.
 const FIRST_WORD: Duration = Duration::from_secs(10);
 /// How long the last message may take to be sent.
-const LAST_WORD: Duration = Duration::from_secs(1);
+pub(super) const LAST_WORD: Duration = Duration::from_secs(1);
 
 /// A script's first message, which it sends when it can train.
 #[derive(Debug, Clone, Copy, Deserialize)]
@@ -44,12 +46,19 @@ pub(super) struct Ready {
     revision: Option<u32>,
     /// Its process, if the machine's limits shall cover that.
     pid: Option<u32>,
+    /// Whether it may report on the final model.
+    #[serde(default)]
+    pub validates_end: bool,
 }
 
 impl Ready {
     /// Whether it adds corrections itself, and makes requests.
     pub(super) fn has_second_revision(&self) -> bool {
         self.revision >= Some(2)
+    }
+
+    pub(super) fn has_third_revision(&self) -> bool {
+        self.revision >= Some(3)
     }
 }
 
@@ -72,16 +81,23 @@ pub(super) struct Outlook {
     pub wanted: u64,
     /// The leased positions that probably come next.
     pub upcoming: Vec<u64>,
-    /// The session's end, after its owner's changes.
-    pub stop_at: Option<u64>,
+    pub length: Length,
     /// The latest certified state, until the command has taken it.
     pub state: Option<State>,
+}
+
+impl Outlook {
+    /// The height of the latest rollback's block, or 0. Only the script knows whether its checkpoint is older.
+    pub(super) fn rolled_back_at(&self) -> u64 {
+        let mut changes = self.state.iter().flat_map(|state| state.control.changes());
+        changes.rfind(|(_, change)| change.rollback().is_some()).map_or(0, |(height, _)| *height)
+    }
 }
 
 /// Where scripts attach to a session.
 #[derive(Debug)]
 pub(crate) struct ScriptPort {
-    description: Description,
+    pub(super) description: Description,
     /// The rows of a site whose dataset the node reads itself.
     rows: Option<u64>,
     /// The engine's results use this channel too, so the session learns of a lost script before the command fails.
@@ -206,12 +222,13 @@ impl ScriptPort {
     }
 
     /// Notes the samples of a training command that `session` has just given.
-    pub(crate) fn look_ahead(&self, session: &Session, stop_at: Option<u64>) {
+    pub(crate) fn look_ahead(&self, session: &Session, charter: &Charter) {
+        let length = Length::of(charter, &session.state().control);
         let steps = self.script().and_then(|script| script.ready.get().map(|ready| ready.lookahead));
         let samples_per_step = session.samples_per_step();
         let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
         let (upcoming, state) = (session.upcoming_samples(wanted), Some(session.state().clone()));
-        *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, stop_at, state };
+        *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, length, state };
     }
 
     /// What the script has done besides training.
@@ -249,7 +266,6 @@ impl ScriptPort {
 mod tests {
     use std::path::PathBuf;
 
-    use driftless_protocol::agreed::charter::Charter;
     use driftless_protocol::agreed::committee::Committee;
     use driftless_protocol::agreed::manifest::{Data, Manifest};
     use serde_json::Value;

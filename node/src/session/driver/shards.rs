@@ -146,7 +146,7 @@ impl Driver {
 
     fn start(&self, work: Work) -> Result<(), DriverError> {
         if let (Some(script), Work::Train { .. }) = (&self.parts.script, &work) {
-            script.look_ahead(&self.session, self.parts.charter.stop_at(&self.session.state().control));
+            script.look_ahead(&self.session, &self.parts.charter);
         }
         let taken = self.parts.worker.as_ref().is_some_and(|worker| worker.order(work));
         if taken { Ok(()) } else { Err(DriverError::Compute) }

@@ -63,7 +63,7 @@ pub struct Extensions {
     pub min_members: u16,
     /// With [`Data::Private`](super::Data::Private), a site's weight is its number of samples, up to this many.
     pub max_site_weight: Option<u32>,
-    /// The samples of one epoch, if each site's script has a dataset of another length.
+    /// The samples of one epoch, by the creator's estimate, if each site has a dataset of its own.
     pub epoch_samples: Option<u64>,
     /// See [`Features::recovery`](super::Features::recovery).
     pub recovery: bool,
@@ -86,9 +86,29 @@ pub struct Extensions {
     pub planned_link: Option<PlannedLink>,
     /// See [`Features::invited_readers`](super::Features::invited_readers).
     pub invited_readers: bool,
+    /// See [`Features::pooled_epochs`](super::Features::pooled_epochs).
+    pub pooled_epochs: bool,
+    /// Under secure aggregation, running statistics have the whole range of f32. `drift_correction` implies this.
+    pub wide_statistics: bool,
+    /// The metric of a script that chooses the best state, if that is not the loss.
+    pub best_metric: Option<String>,
+    /// Whether a higher value of that metric is better.
+    pub maximize: bool,
+    /// The owner ends a script's session after this many validations without a better state.
+    pub patience: u16,
+    /// Updates also carry their sites' mean gradients, for this many trained values. See [`Manifest::gradients`].
+    pub drift_correction: Option<u64>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
+}
+
+impl Extensions {
+    /// Whether a script's metric may have this name.
+    pub fn is_metric_name(name: &str) -> bool {
+        (1..=40).contains(&name.len())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./@".contains(&byte))
+    }
 }
 
 /// The least length of a round. It lasts longer if its exchanges do.
@@ -156,6 +176,12 @@ impl Extensible for Extensions {
             crowd_warmup,
             planned_link,
             invited_readers,
+            pooled_epochs,
+            wide_statistics,
+            best_metric,
+            maximize,
+            patience,
+            drift_correction,
             #[cfg(test)]
             example,
         } = self;
@@ -188,6 +214,12 @@ impl Extensible for Extensions {
             Field { name: "crowd_warmup", since: Version(0, 3, 0), value: crowd_warmup },
             Field { name: "planned_link", since: Version(0, 4, 0), value: planned_link },
             Field { name: "invited_readers", since: Version(0, 4, 0), value: invited_readers },
+            Field { name: "pooled_epochs", since: Version(0, 4, 0), value: pooled_epochs },
+            Field { name: "wide_statistics", since: Version(0, 4, 0), value: wide_statistics },
+            Field { name: "best_metric", since: Version(0, 4, 0), value: best_metric },
+            Field { name: "maximize", since: Version(0, 4, 0), value: maximize },
+            Field { name: "patience", since: Version(0, 4, 0), value: patience },
+            Field { name: "drift_correction", since: Version(0, 4, 0), value: drift_correction },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -281,7 +313,21 @@ impl Manifest {
         self.combine.encoding().is_some() && self.admission != Admission::Open
     }
 
+    fn check_best_metric(&self) -> Result<(), ManifestError> {
+        let Extensions { best_metric, maximize, patience, .. } = self.extensions();
+        let (is_script, allowed) = (self.model.is_external(), "omitted, unless the model is external");
+        need(patience == 0 || is_script, "extensions.patience", patience, allowed)?;
+        let Some(name) = best_metric else {
+            return need(!maximize, "extensions.maximize", "set", "omitted without extensions.best_metric");
+        };
+        need(is_script, "extensions.best_metric", "set", allowed)?;
+        let allowed = "1 to 40 ASCII letters, digits or characters of _-./@";
+        need(Extensions::is_metric_name(&name), "extensions.best_metric", format!("{name:?}"), allowed)
+    }
+
     pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
+        self.check_best_metric()?;
+        self.check_drift_correction()?;
         let Extensions {
             outer_gain,
             cooldown,

@@ -84,6 +84,8 @@ pub struct Features {
     pub planned_link: Option<PlannedLink>,
     /// The session is not closed, but its messages and data are only for peers that have an invitation or its manifest.
     pub invited_readers: bool,
+    /// The end and the schedule follow the rows that invited sites report. The manifest's are for epochs of this many samples.
+    pub pooled_epochs: Option<u64>,
 }
 
 impl Features {
@@ -132,6 +134,15 @@ impl Manifest {
         (share < 1.0).then_some(share)
     }
 
+    /// The extension `epoch_samples`, if `pooled_epochs` is set and applies. In an open session, any peer could move the end.
+    fn pooled_epochs(&self, weight: Option<Weight>) -> Option<u64> {
+        let extensions = self.extensions();
+        let applies = matches!(weight, Some(Weight::Rows { .. }))
+            && self.admission != Admission::Open
+            && !self.method.is_lockstep();
+        extensions.epoch_samples.filter(|_| extensions.pooled_epochs && applies)
+    }
+
     /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
     #[doc(hidden)]
     pub fn features(&self) -> Features {
@@ -163,6 +174,7 @@ impl Manifest {
                 .planned_link
                 .filter(|_| self.method.has_periodic_slots() && !self.data.is_private() && !self.is_masked()),
             site_weight,
+            pooled_epochs: self.pooled_epochs(site_weight),
             full_work,
             full_weights: full_work && !screened,
             growing_leases: full_work && self.method.trains_on() || timed_rounds.is_some(),

@@ -117,6 +117,7 @@ impl ControlPage {
     /// Sets the counted tokens to an earlier count.
     pub(crate) fn rewind_schedule(&mut self, tokens: u64) {
         self.counted_tokens = tokens;
+        self.rewind_sites(tokens);
         if self.schedule_start().tokens > tokens {
             self.change_declarations(|declared| declared.start.tokens = tokens);
         }

@@ -10,6 +10,7 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use super::declarations::Declarations;
+use super::sites::Site;
 use super::uplinks::Uplink;
 use super::{ControlPage, Federation, More};
 use crate::agreed::block::{Change, ChangeRequest, Height, Roster};
@@ -43,6 +44,8 @@ pub struct Extensions {
     pub(super) uplinks: Vec<Uplink>,
     /// The streams whose open slot has the codecs of fast rounds, ascending.
     pub(super) fast_streams: Vec<u16>,
+    /// The sites whose rows make up an epoch, ascending by key.
+    pub(super) sites: Vec<Site>,
 }
 
 impl Extensible for Federation {
@@ -60,6 +63,7 @@ impl Extensible for Federation {
             ancestors,
             uplinks,
             fast_streams,
+            sites,
         } = strict.get_or_insert_default();
         let since = Version(0, 1, 0);
         vec![
@@ -77,6 +81,7 @@ impl Extensible for Federation {
             Field { name: "ancestors", since: Version(0, 3, 0), value: ancestors },
             Field { name: "uplinks", since: Version(0, 3, 0), value: uplinks },
             Field { name: "fast_streams", since: Version(0, 3, 0), value: fast_streams },
+            Field { name: "sites", since: Version(0, 4, 0), value: sites },
         ]
     }
 }

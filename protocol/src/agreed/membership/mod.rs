@@ -12,6 +12,7 @@ mod extensions;
 mod groups;
 mod leases;
 mod selection;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod uplinks;

@@ -116,7 +116,7 @@ pub(crate) fn check_counted(
     let fast = charter.fast_slot(control, slot.stream).map(|fast| fast.update);
     let codec =
         charter.manifest.exact_codec(slot.stream.into()).or(fast).or(method.codec_after(member.counted));
-    let expected = codec.map(|codec| codec.encoded_len(values));
+    let expected = codec.map(|codec| codec.encoded_len(values) + charter.manifest.wide_bytes());
     if expected.is_some_and(|expected| length != expected) {
         return Err("the blob's length does not match the codec");
     }
@@ -272,6 +272,9 @@ fn book(
     control.note_counted(usize::from(slot.stream), selected, &keys);
     if slot.stream != 0 {
         return;
+    }
+    for (part, counted) in parts.iter().zip(counted) {
+        charter.pool_rows(control, part.member, &counted.work);
     }
     let sites = if charter.counts_rounds() { parts.len() as u64 } else { 1 };
     for (part, counted) in parts.iter().zip(counted) {

@@ -85,6 +85,7 @@ pub(super) fn arrive(
     pass(charter, control, *at, federated)?;
     check_update(charter, scope, control, update)?;
     let Announcement { slot, payload, work, .. } = &update.content;
+    charter.pool_rows(control, update.by, work);
     federated.arrived.push((update.by, *slot, payload.clone()));
     if let Some(index) = control.index_of(&update.by) {
         control.members[index].counted = control.members[index].counted.saturating_add(1);

@@ -17,6 +17,8 @@ use crate::terminal::output::Output;
 const WEIGHTS: &str = "model.safetensors";
 /// What this peer's script has stored of the tensors that are not exchanged. Its metadata names the tensor of each tied one.
 const REST: &str = "trainer/rest.safetensors";
+/// The layers that this peer trains for itself, as of its script's latest checkpoint.
+const LOCAL: &str = "trainer/local.safetensors";
 
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     if options.dtype.is_some() || options.adapters.is_some() {
@@ -27,7 +29,8 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let failed = |error: safetensors::SafeTensorError| {
         CommandError::Failed(format!("cannot write {WEIGHTS}: {error}"))
     };
-    let (parameters, out) = (offline.parameters()?, &options.out);
+    let (mut parameters, out) = (offline.parameters()?, &options.out);
+    parameters.drain(offline.charter.manifest.added_values());
     let table = TensorTable::read(&offline.companions().unwrap_or_default(), parameters.len() as u64);
     let table = table.map_err(CommandError::Failed)?;
     let mut end = 0;
@@ -37,9 +40,13 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         Ok((tensor.name.clone(), TensorView::new(Dtype::F32, tensor.shape.clone(), bytes)?))
     });
     let mut views: BTreeMap<_, _> = views.collect::<Result<_, _>>().map_err(failed)?;
-    let path = offline.folder.path().join(REST);
-    let rest = path.exists().then(|| std::fs::read(&path)).transpose().map_err(files::failed(&path))?;
-    if let Some(bytes) = &rest {
+    let read = |name: &str| {
+        let path = offline.folder.path().join(name);
+        let bytes = path.exists().then(|| std::fs::read(&path)).transpose().map_err(files::failed(&path))?;
+        Ok::<_, CommandError>(bytes.map(|bytes| (path, bytes)))
+    };
+    let (local, rest) = (read(LOCAL)?, read(REST)?);
+    for (path, bytes) in local.iter().chain(&rest) {
         let invalid = |error| CommandError::Failed(format!("{}: {error}", path.display()));
         for (name, view) in SafeTensors::deserialize(bytes).map_err(invalid)?.tensors() {
             views.entry(name).or_insert(view);
@@ -54,7 +61,9 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     safetensors::serialize_to_file(views, None, &folder.staging().join(WEIGHTS)).map_err(failed)?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
-    if rest.is_some() && offline.charter.manifest.data.is_private() {
+    if local.is_some() {
+        output.note("note: the file also has this peer's latest local layers and its own buffers, which no privacy budget covers");
+    } else if rest.is_some() && offline.charter.manifest.data.is_private() {
         output.note("note: the file also has this site's own buffers. Check those that are computed from its data before you pass it on");
     }
     let (control, digest) = (&offline.state.control, offline.state.digest());

@@ -4,7 +4,7 @@
 use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for};
 use driftless_presets::presets::Overrides;
 use driftless_presets::settings::{ExpectedPeers, Requested, Start, decide};
-use driftless_presets::{external, tuning};
+use driftless_presets::{external, sites, tuning};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{
     Admission, Data, DataFile, DeadlineBounds, Houses, Manifest, Preset, Weight,
@@ -21,6 +21,8 @@ const MODEL: &str = "gpt:4-1-4-4";
 const SCRIPT: ExternalShape = ExternalShape { parameters: 2_000, creator_group_size: 1 };
 /// The budget in steps of each peer, which take about as long as the faults last.
 const STEPS: u64 = 150;
+/// The mean of the simulated sites' rows.
+const MEAN_ROWS: u64 = 128;
 /// The most rows that a site of an open session counts for. About half of the simulated sites have more.
 const OPEN_SITE_WEIGHT: u32 = 128;
 
@@ -84,6 +86,12 @@ impl Request {
         let mut extensions = manifest.extensions();
         extensions.max_site_weight = matches!(manifest.data, Data::Private { .. })
             .then_some(if self.is_open { OPEN_SITE_WEIGHT } else { u32::MAX });
+        // A simulated site has one row more than its key's first byte. A much smaller creator would make the run too long.
+        if self.is_private && u64::from(setup.signers()[0].key().0[0]) >= MEAN_ROWS * 3 / 4 {
+            let is_summed = manifest.data.houses().is_none() && !manifest.method.is_asynchronous();
+            let sites = if is_summed { contributors(setup) } else { 1 };
+            (extensions.pooled_epochs, extensions.epoch_samples) = (true, Some(MEAN_ROWS * u64::from(sites)));
+        }
         manifest.set_extensions(extensions);
         manifest.set_owner(Some(setup.signers()[0].key()));
         manifest
@@ -133,6 +141,7 @@ impl Request {
             let base = DataFile { name: "base.safetensors".into(), length: 1 << 20, root: Hash::of(b"base") };
             draft.origin = draft.origin.with_files(None, Some(base));
         }
+        sites::set_method(&mut draft, requested, true);
         draft
     }
 
