@@ -32,25 +32,27 @@ impl Offline {
     /// Replaces the latest state by an earlier one, if one is chosen.
     pub(crate) fn at(self, choice: Option<Earlier>, output: Output) -> Result<Offline, CommandError> {
         let Some(choice) = choice else { return Ok(self) };
-        let Offline { folder, charter, state, .. } = self;
-        let latest = state.control.height;
-        drop(state);
-        let (start, height) = match choice {
+        let latest = self.state.control.height;
+        let height = match choice {
             Earlier::Best => {
-                let missing = "this folder has no best state. The owner and the voters keep one once they have measured a loss";
-                let best = states::read_best(&folder, &charter)?
-                    .ok_or_else(|| unavailable(&folder, missing, latest))?;
-                let height = best.state.control.height;
-                describe_best(&folder, height, latest, output);
-                (Some(best), height)
+                self.best_height(output).map_err(|reason| unavailable(&self.folder, &reason, latest))?
             }
-            Earlier::Height(height) => match stored_heights(&folder).range(..=height).next_back() {
-                Some(&at) if snapshot_heights(&folder)?.contains(&at) => {
-                    (Some(read_snapshot(&folder, &charter, at)?), height)
-                }
-                Some(&at) => (states::read(&folder, &charter, at)?, height),
-                None => (None, height),
-            },
+            Earlier::Height(height) => height,
+        };
+        if matches!(choice, Earlier::Best) && !matches!(Ledger::open(&self.folder), Ok(None)) {
+            output.note("warning: the best state was chosen with this site's own data, and its privacy budget does not cover that choice");
+        }
+        if height == latest {
+            return Ok(Offline { missing: 0, ..self });
+        }
+        let Offline { folder, charter, state, .. } = self;
+        drop(state);
+        let start = match stored_heights(&folder).range(..=height).next_back() {
+            Some(&at) if snapshot_heights(&folder)?.contains(&at) => {
+                Some(read_snapshot(&folder, &charter, at)?)
+            }
+            Some(&at) => states::read(&folder, &charter, at)?,
+            None => None,
         };
         if let Some(Snapshot { block: Some(block), .. }) = &start
             && !read_committees(&folder, &charter)?.certifies(&charter, block)
@@ -67,15 +69,17 @@ impl Offline {
         }
         Ok(Offline { folder, charter, state, missing: 0 })
     }
-}
 
-fn describe_best(folder: &SessionFolder, height: Height, latest: Height, output: Output) {
-    output.note(&format!(
-        "note: the best measured state has height {height}, and the latest has {}",
-        latest.max(height)
-    ));
-    if !matches!(Ledger::open(folder), Ok(None)) {
-        output.note("warning: the best state was chosen with this site's own data, and its privacy budget does not cover that choice");
+    /// The state that a rollback returns to. It fails if the best one is asked for, and that is the latest.
+    pub(crate) fn rollback_target(self, choice: Earlier, output: Output) -> Result<Offline, CommandError> {
+        let latest = self.state.control.height;
+        let target = self.at(Some(choice), output)?;
+        if matches!(choice, Earlier::Best) && target.state.control.height == latest {
+            let what =
+                "nothing was changed: the latest state is the best one. Give a height to go back anyway";
+            return Err(unavailable(&target.folder, what, latest));
+        }
+        Ok(target)
     }
 }
 

@@ -21,6 +21,6 @@ if not all(map(importlib.util.find_spec, ("numpy", "safetensors", "torch"))):
 
 from driftless._errors import DriftlessError
 from driftless._peer import Peer, create, join
-from driftless._validation import Report
+from driftless._validation import Metrics, Report
 
-__all__ = ["DriftlessError", "Peer", "Report", "create", "join"]
+__all__ = ["DriftlessError", "Metrics", "Peer", "Report", "create", "join"]

@@ -152,7 +152,7 @@ class Callback:
         if loss is None:
             self.peer._warn("no metric has a name such as val_loss or eval_loss, so the session gets none")
             return
-        if self.peer._is_site:
+        if self.peer._member.description.get("samples") is None:
             # Metrics about an unknown number of rows count as those of one, and so stay at the site.
             samples = max(1, count_rows(self.peer._member.group))
         else:

@@ -17,7 +17,7 @@ _NEARLY_DONE = 0.8
 class DriftlessCallback(Callback, TrainerCallback):
     """Exchanges updates between the Trainer's steps, and stops it at the session's end. The Trainer loads the data.
 
-    Its evaluations see the certified weights, and their loss and accuracy go to the session.
+    Its evaluations see the certified weights, and their metrics go to the session. `peer.metrics` has them pooled.
     Use it in a `with` block around `trainer.train()`, so that an exception closes it.
     """
 
@@ -48,7 +48,7 @@ class DriftlessCallback(Callback, TrainerCallback):
         if not self._has_step:
             control.should_training_stop = True
             # The best model can only be chosen among those that were evaluated and saved.
-            control.should_evaluate |= args.load_best_model_at_end and args.eval_strategy == "steps"
+            control.should_evaluate |= args.eval_strategy == "steps"
             control.should_save |= args.save_strategy == "steps"
         self._before_evaluation(control)
 

@@ -16,6 +16,7 @@ from torch.utils.data import DataLoader
 
 import driftless
 from driftless import DriftlessError
+from driftless._program import program, run
 
 HELD_OUT = regression(64, seed=7)
 
@@ -71,6 +72,10 @@ def test_the_block_has_the_certified_weights_and_the_own_ones_come_back(folders)
                         peer.step(0.0)
                     with pytest.raises(DriftlessError, match="percentage"):
                         report(1.0, samples=64, accuracy=97)
+                    with pytest.raises(DriftlessError, match="one number"):
+                        report(1.0, samples=64, dice=torch.ones(3))
+                    with pytest.raises(DriftlessError, match="ASCII"):
+                        report(1.0, samples=64, **{"<b>": 1.0})
                     report(0.25, samples=64)
                 assert torch.equal(model.weight, own)
                 with pytest.raises(DriftlessError, match="inside"):
@@ -89,8 +94,10 @@ def test_a_site_sends_and_logs_metrics_of_ten_records_or_more(folders, samples, 
             take_step(peer, model, optimizer, x, y)
             if step == 25:
                 with peer.validate() as report:
-                    report(0.625, samples=samples)
-    assert [entry["loss"] for entry in command(folders[0], "audit")[-1]["metrics"]] == [0.625] * leaves
+                    report(0.625, samples=samples, dice=0.777)
+    assert [(entry["loss"], entry["named"]) for entry in command(folders[0], "audit")[-1]["metrics"]] == [
+        (0.625, {"dice": pytest.approx(0.78)})
+    ] * leaves
 
 
 def test_a_trainer_evaluates_and_reports_the_certified_weights(folders):
@@ -104,7 +111,8 @@ def test_a_trainer_evaluates_and_reports_the_certified_weights(folders):
     assert losses[0] == losses[1] > 2 * losses[-1]
     (latest,) = folders[0].glob("sessions/*/validation.json")
     (metrics,) = json.loads(latest.read_text()).values()
-    assert metrics["rows"] == 256 and metrics["loss"] in map(pytest.approx, losses[4:])
+    assert metrics["rows"] == 256 and metrics["loss"] == pytest.approx(losses[-1])
+    assert callback.peer.metrics.height == command(folders[0], "verify")[0]["height"]
 
 
 def test_lightning_validates_and_reports_the_certified_weights(folders):
@@ -123,14 +131,105 @@ def test_lightning_validates_and_reports_the_certified_weights(folders):
         def validation_step(self, batch):
             self.losses.append(loss_of(self.layer.state_dict()))
             self.log("val_loss", self.losses[-1])
+            self.log_dict({"val_dice": 0.5, "val_secret": 0.25})
 
         def configure_optimizers(self):
             return torch.optim.AdamW(self.parameters(), 0.02)
 
-    callback, module = DriftlessCallback.create("test", period=20, seed=1, dir=folders[0]), Module()
+    callback, module = DriftlessCallback.create("test", metrics=["dice"], period=20, seed=1, dir=folders[0]), Module()
     quiet = {"logger": False, "enable_checkpointing": False, "enable_progress_bar": False, "num_sanity_val_steps": 0}
     trainer = lightning.Trainer(max_epochs=1, val_check_interval=8, callbacks=[callback], **quiet)
     trainer.fit(module, DataLoader(regression(), 8, shuffle=True), DataLoader(HELD_OUT, 64))
     assert module.losses[0] == module.losses[1] > module.losses[2] == module.losses[3]
     logged = [entry["loss"] for entry in command(folders[0], "audit")[-1]["metrics"]]
     assert logged[:4] == pytest.approx(module.losses[:4])
+    assert callback.peer.metrics.loss == pytest.approx(loss_of(module.layer.state_dict()))
+    assert callback.peer.metrics.named == {"dice": 0.5}
+
+
+def two_sites(folders, validate, joiner_options=(), **options):
+    """Trains two sites. `validate` gets a site's number, peer and model, and its step, or None after the loop."""
+    sites = [linear(), linear()]
+    peers = [create(folders[0], *sites[0], private=True, start_with=2, period=5, **options)]
+    peers.append(driftless.join(peers[0].invitation, *sites[1], dir=folders[1], **dict(joiner_options)))
+
+    def take_part(site):
+        with peers[site] as peer:
+            for step, (x, y, _) in enumerate(peer.batches(regression()), 1):
+                take_step(peer, *sites[site], x, y)
+                validate(site, peer, sites[site][0], step)
+            validate(site, peer, sites[site][0], None)
+
+    joined = in_background(take_part, 1)
+    take_part(0)
+    joined.result()
+    return peers
+
+
+def test_sites_that_validate_at_different_times_choose_and_stop_by_their_pooled_metric(folders):
+    pooled = {}
+
+    def validate(site, peer, model, step):
+        if step is None or step % 20 == [3, 13][site]:
+            with peer.validate() as report:
+                # The small creator likes the untrained model best. Pooled, the peak is at a loss of 2.
+                loss = loss_of(model.state_dict())
+                report(loss, samples=[100, 900][site], score=100 + [loss, -abs(loss - 2)][site] / 10)
+        if site == 0 and peer.metrics and peer.metrics.sites == 2:
+            pooled[peer.metrics.height] = peer.metrics
+
+    peers = two_sites(folders, validate, maximize="score", patience=3, epochs=1000)
+    assert peers[0].is_complete and peers[0].progress < 0.1
+    for one in pooled.values():
+        assert one.named["score"] == pytest.approx(100 + 0.01 * one.loss - 0.09 * abs(one.loss - 2))
+    best = max(pooled.values(), key=lambda one: one.named["score"])
+    assert min(pooled) < best.height < max(pooled)
+    for folder, peer in zip(folders, peers, strict=False):
+        assert loss_of(exported(folder, "--best")) == pytest.approx(best.loss)
+        assert (peer.metrics.samples, peer.metrics.loss) == (1000, pytest.approx(loss_of(exported(folder))))
+    shown = subprocess.run([program(), "--dir", folders[1], "status"], capture_output=True, text=True).stderr
+    assert "means of the sites' figures: score" in shown
+
+
+def test_the_final_model_can_be_the_best_and_a_site_with_a_budget_keeps_its_metrics(folders):
+    def validate(site, peer, model, step):
+        if step in (1, None):
+            with peer.validate() as report:
+                report(-2.0 if step is None else -1.0, samples=100, dice=[0.25, 0.75][site])
+
+    peers = two_sites(folders, validate, {"privacy_budget": 8}, epochs=1)
+    assert [peer.metrics.named["dice"] for peer in peers] == [0.25, 0.5]
+    assert command(folders[1], "audit")[-1]["metrics"] == []
+    assert command(folders[0], "export", "--best", "--out", folders[0] / "best")[0]["digest"] == peers[0].digest
+
+
+def test_a_best_state_of_one_site_is_kept_when_a_second_site_overrules_it(folders):
+    heights = []
+
+    def validate(site, peer, model, step):
+        if step is None or (site == 0 and step in (12, 22)):
+            with peer.validate() as report:
+                report({12: 1.0, 22: 1.1, None: 1.2}[step], samples=100)
+        if site == 0 and peer.metrics:
+            heights.append(peer.metrics.height)
+
+    peers = two_sites(folders, validate, epochs=1)
+    assert (peers[0].metrics.sites, peers[0].metrics.since_best) == (2, 0)
+    for folder in folders[:2]:
+        assert list(folder.glob(f"sessions/*/{heights[0]:08}.state"))
+
+
+def test_figures_that_are_out_of_date_choose_no_best_state(folders):
+    model, optimizer = linear()
+    with create(folders[0], model, optimizer, private=True, period=2, epochs=2) as peer:
+        for step, (x, y, _) in enumerate(peer.batches(regression())):
+            if step == 0:
+                with peer.validate() as report:
+                    report(1.0, samples=64)
+            take_step(peer, model, optimizer, x, y)
+        # Nor do those of other weights.
+        model.load_state_dict(linear()[0].state_dict())
+        with peer.validate() as report:
+            report(0.0, samples=64)
+    with pytest.raises(DriftlessError, match=r"cannot tell which state is best.*Give a height"):
+        run(f"--dir={folders[0]}", "export", "--best", f"--out={folders[0] / 'best'}")

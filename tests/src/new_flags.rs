@@ -166,6 +166,9 @@ const SAMPLES: &[&str] = &[
     "--group-size 2",
     "--outer-learning-rate 0.5",
     "--outer-momentum 0.25",
+    "--maximize dice",
+    "--minimize error",
+    "--patience 3",
 ];
 
 /// These set up the node or the command, and no source sees them.

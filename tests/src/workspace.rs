@@ -264,7 +264,7 @@ fn no_part_of_a_session_is_given_the_whole() {
 }
 
 /// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 16] = [
+const NODE_LAYERS: [&str; 17] = [
     "text.rs",
     "store",
     "privacy",
@@ -276,8 +276,9 @@ const NODE_LAYERS: [&str; 16] = [
     "error.rs",
     "files.rs",
     "terminal",
-    "earlier.rs",
     "inference",
+    "best.rs",
+    "earlier.rs",
     "creation",
     "daemon",
     "cli",

@@ -3,6 +3,7 @@
 //! An entry is durable before the update or message that it describes can leave. The log can therefore list an update that a crash
 //! or a closed slot kept from being sent, but it never misses one that was sent.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind};
@@ -38,7 +39,16 @@ pub(crate) enum Logged {
     /// The first line. `complete` is false if the folder took part in the session before it had a log.
     Begun { complete: bool },
     /// An update, with its hash before masking. A batch of per-sample measurements has neither length nor hash.
-    Update { stream: u16, ordinal: u32, bytes: u64, hash: Option<Hash>, noise: bool },
+    Update {
+        stream: u16,
+        ordinal: u32,
+        bytes: u64,
+        hash: Option<Hash>,
+        noise: bool,
+        /// Whether it includes the mean of the site's gradients.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        gradient: bool,
+    },
     /// Validation metrics for the other members.
     Metrics(SentMetrics),
     /// The signed statement that accompanies an update.
@@ -61,6 +71,9 @@ pub(crate) struct SentMetrics {
     pub accuracy: Option<f64>,
     pub balanced_accuracy: Option<f64>,
     pub auc: Option<f64>,
+    /// The metrics that a script has named.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named: BTreeMap<String, f32>,
 }
 
 /// The content of an update's announcement.

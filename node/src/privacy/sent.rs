@@ -16,7 +16,7 @@ impl Logged {
     /// The entry for a message that the site with the key `me` is about to send, if it needs one.
     pub(crate) fn from_message(message: &Message, me: PeerKey) -> Option<Logged> {
         match message {
-            Message::Validation(metrics) => Some(validation(metrics)),
+            Message::Validation(metrics) => Some(Logged::from_metrics(metrics, &[])),
             Message::HeldOut(signed) => Some(held_out(&signed.content)),
             Message::GetCredit(signed) => signed.as_ref().map(|signed| name(&signed.content)),
             Message::Declare(signed) => (signed.by == me).then(|| declaration(&signed.content)),
@@ -72,19 +72,22 @@ impl Logged {
             _ => None,
         }
     }
-}
 
-fn validation(&Validation { height, rows, loss, accuracy, balanced_accuracy, auc }: &Validation) -> Logged {
-    let [loss, accuracy, balanced_accuracy, auc] = [Some(loss), accuracy, balanced_accuracy, auc]
-        .map(|bits| bits.map(|bits| f32::from_bits(bits).into()));
-    Logged::Metrics(SentMetrics {
-        model_height: Some(height),
-        rows: Some(rows),
-        loss,
-        accuracy,
-        balanced_accuracy,
-        auc,
-    })
+    /// The entry for validation metrics, with the `named` ones of an extended message.
+    pub(crate) fn from_metrics(metrics: &Validation, named: &[(String, u32)]) -> Logged {
+        let Validation { height, rows, loss, accuracy, balanced_accuracy, auc } = *metrics;
+        let [loss, accuracy, balanced_accuracy, auc] = [Some(loss), accuracy, balanced_accuracy, auc]
+            .map(|bits| bits.map(|bits| f32::from_bits(bits).into()));
+        Logged::Metrics(SentMetrics {
+            model_height: Some(height),
+            rows: Some(rows),
+            loss,
+            accuracy,
+            balanced_accuracy,
+            auc,
+            named: named.iter().map(|(name, bits)| (name.clone(), f32::from_bits(*bits))).collect(),
+        })
+    }
 }
 
 fn held_out(&HeldOut { height, loss, accuracy }: &HeldOut) -> Logged {

@@ -33,12 +33,17 @@ pub(crate) fn rounded(ratio: f64) -> f64 {
 }
 
 /// What other sites may get of some metrics. Without a `confusion` matrix, the counts are the rows that were predicted rightly and wrongly.
-pub(crate) fn for_other_sites(metrics: Metrics, confusion: Option<&[Vec<u64>]>) -> Metrics {
-    let Metrics { height, rows, loss, accuracy: Some(accuracy), balanced_accuracy: _, auc } = metrics else {
+pub(crate) fn for_other_sites(mut metrics: Metrics, confusion: Option<&[Vec<u64>]>) -> Metrics {
+    let Metrics { height, rows, loss, accuracy, balanced_accuracy: _, auc, named: _ } = metrics;
+    let counts = |share: f32| [share, 1.0 - share].map(|share| (share * rows as f32).round() as u64);
+    // A named metric may be a share of the rows too. It may also be a small error, of which two decimals would leave nothing.
+    for value in metrics.named.values_mut().filter(|value| counts(**value).into_iter().any(is_small)) {
+        *value = format!("{value:.1e}").parse().unwrap_or_default();
+    }
+    let Some(accuracy) = accuracy else { return metrics };
+    let Some(small) = SmallCounts::of(confusion.unwrap_or(&[counts(accuracy).into()])) else {
         return metrics;
     };
-    let right_and_wrong = [accuracy, 1.0 - accuracy].map(|share| (share * rows as f32).round() as u64);
-    let Some(small) = SmallCounts::of(confusion.unwrap_or(&[right_and_wrong.into()])) else { return metrics };
     Metrics {
         height,
         rows,
@@ -48,6 +53,7 @@ pub(crate) fn for_other_sites(metrics: Metrics, confusion: Option<&[Vec<u64>]>) 
         // Unlike an export, a message states the rows. With them, even rounded values of both accuracies can be solved for the matrix.
         balanced_accuracy: None,
         auc: small.class_mean(auc.map(f64::from)).map(|auc| auc as f32),
+        named: metrics.named,
     }
 }
 
@@ -66,6 +72,7 @@ mod tests {
             accuracy: Some((cleared + found) / (well + ill)),
             balanced_accuracy: Some((cleared / well + found / ill) / 2.0),
             auc: Some(0.875),
+            ..Metrics::default()
         };
         let sent = for_other_sites(metrics, Some(&confusion.map(Vec::from)));
         [sent.accuracy, sent.balanced_accuracy, sent.auc]
@@ -80,15 +87,17 @@ mod tests {
     }
 
     #[test]
-    fn the_accuracy_of_a_script_is_rounded_if_few_rows_are_wrong() {
+    fn the_metrics_of_a_script_are_rounded_if_few_rows_are_wrong() {
         let metrics = |rows| Metrics {
             height: 1,
             rows,
             loss: 0.5,
             accuracy: Some(0.875),
-            balanced_accuracy: None,
-            auc: None,
+            named: [("dice".into(), 0.876), ("mae".into(), 12.345), ("mse".into(), 0.012_34)].into(),
+            ..Metrics::default()
         };
+        let named = |rows| Vec::from_iter(for_other_sites(metrics(rows), None).named.into_values());
+        assert_eq!([named(72), named(1000)], [[0.88, 12.345, 0.012], [0.876, 12.345, 0.012_34]]);
         assert_eq!(
             [72, 80].map(|rows| for_other_sites(metrics(rows), None).accuracy),
             [Some(0.88), Some(0.875)]

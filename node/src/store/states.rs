@@ -30,7 +30,7 @@ struct Header {
     digest: Hash,
     control_bytes: usize,
     pages: Vec<Hash>,
-    /// Why it is the best state.
+    /// Why it is the best state, or was until it was displaced.
     reports: Reports,
 }
 
@@ -72,8 +72,17 @@ pub(crate) fn older(folder: &SessionFolder) -> Vec<Height> {
     numbered(folder.path(), SUFFIX).into_iter().flatten().map(|(height, _)| height).collect()
 }
 
+/// The metrics of the older state with the lowest loss among those that were once the best.
+pub(crate) fn displaced(folder: &SessionFolder) -> Option<Reports> {
+    let headers =
+        older(folder).into_iter().filter_map(|height| Header::read(&older_path(folder, height)).ok());
+    let measured = headers
+        .filter_map(|(header, _)| Some((Metrics::mean(header.reports.values())?.loss, header.reports)));
+    measured.min_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, reports)| reports)
+}
+
 /// The best state, if there is one yet.
-pub(crate) fn read_best(folder: &SessionFolder, charter: &Charter) -> Result<Option<Snapshot>, StoreError> {
+fn read_best(folder: &SessionFolder, charter: &Charter) -> Result<Option<Snapshot>, StoreError> {
     read_file(&folder.path().join(BEST), charter)
 }
 
@@ -137,10 +146,21 @@ impl StateWriter {
 
     /// Makes a copy of an older state the best one.
     pub(crate) fn promote(&self, height: Height, reports: Reports) -> Result<(), StoreError> {
-        let path = older_path(&self.folder, height);
-        let failed = |error| StoreError::io(&path, error);
-        let (header, mut rest) = Header::read(&path).map_err(failed)?;
-        self.store.disk.replace_by(&self.folder.path().join(BEST), |file| {
+        self.copy(&older_path(&self.folder, height), &self.folder.path().join(BEST), reports)
+    }
+
+    /// Makes a copy of the best state, if there is one, an older one.
+    pub(crate) fn demote_best(&self) -> Result<(), StoreError> {
+        let Some(best) = best(&self.folder) else { return Ok(()) };
+        let (new, path) = (self.folder.path().join(NEWEST), older_path(&self.folder, best.height));
+        self.copy(&self.folder.path().join(BEST), &new, best_reports(&self.folder))?;
+        std::fs::rename(new, &path).map_err(|error| StoreError::io(&path, error))
+    }
+
+    fn copy(&self, from: &Path, to: &Path, reports: Reports) -> Result<(), StoreError> {
+        let failed = |error| StoreError::io(from, error);
+        let (header, mut rest) = Header::read(from).map_err(failed)?;
+        self.store.disk.replace_by(to, |file| {
             Header { reports, ..header }.write(file)?;
             while let bytes @ [_, ..] = &next_bytes(&mut rest, PAGE_BYTES).map_err(failed)?[..] {
                 file.put(bytes)?;

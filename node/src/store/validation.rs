@@ -1,20 +1,71 @@
-//! Stores the sites' latest validation metrics of a table session. Of a language model it stores only the latest loss.
+//! Stores and compares the sites' validation metrics of a table or a script. Of a language model it stores only the latest loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::manifest::{Extensions, Manifest};
 use driftless_protocol::session::message::Validation;
 use serde::{Deserialize, Serialize};
 
 use super::notes::Note;
+use super::{SessionFolder, states};
 
 /// Each site's latest metrics.
 pub(crate) const LATEST: Note<Reports> = Note::named("validation.json");
 /// The height and the value of a language model's latest validation loss.
 pub(crate) const LOSS: Note<Option<(u64, f32)>> = Note::named("validation-loss.json");
+pub(crate) const RECORD: Note<Record> = Note::named("validation-record.json");
+
+/// The most metrics that a script may name.
+const MAX_NAMED: usize = 16;
+/// A record lists this many heights.
+const MAX_HEIGHTS: usize = 256;
+
+/// What a peer remembers of the states that it has judged.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    /// The sites' reports on the latest one.
+    pub latest: Reports,
+    /// The heights of the latest ones, ascending.
+    pub heights: Vec<Height>,
+    /// How many have followed the best one.
+    pub since_best: u32,
+    /// The height at which each site joined for the first time.
+    pub first_joined: BTreeMap<PeerKey, Height>,
+}
+
+impl Record {
+    /// Lists a height, and returns whether it is new.
+    pub(crate) fn add_height(&mut self, height: Height) -> bool {
+        let is_new = self.heights.last() < Some(&height);
+        self.heights.extend(is_new.then_some(height));
+        self.heights.drain(..self.heights.len().saturating_sub(MAX_HEIGHTS));
+        is_new
+    }
+}
+
+/// The sites' reports on the latest state that was judged. A folder of an earlier release has only each site's latest.
+pub(crate) fn latest_pooled(folder: &SessionFolder) -> Reports {
+    let recorded = RECORD.read(folder).latest;
+    let mut reports = if recorded.is_empty() { LATEST.read(folder) } else { recorded };
+    let newest = reports.values().map(|metrics| metrics.height).max();
+    reports.retain(|_, metrics| Some(metrics.height) == newest);
+    reports
+}
+
+/// The sites' reports on the state of this height, if it is the latest one that was judged, or the best.
+pub(crate) fn reports_at(folder: &SessionFolder, height: Height) -> Reports {
+    let latest = LATEST.read(folder);
+    // Without any validation, the best state's figure is a training loss.
+    let best = if latest.is_empty() { Reports::new() } else { states::best_reports(folder) };
+    let all = latest.into_iter().chain(best).chain(RECORD.read(folder).latest);
+    all.filter(|(_, metrics)| metrics.height == height).collect()
+}
 
 /// The metrics of the model at one height, on some validation rows.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Metrics {
     pub height: u64,
     pub rows: u32,
@@ -22,6 +73,9 @@ pub(crate) struct Metrics {
     pub accuracy: Option<f32>,
     pub balanced_accuracy: Option<f32>,
     pub auc: Option<f32>,
+    /// The metrics that a script has named.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named: BTreeMap<String, f32>,
 }
 
 /// Metrics by the site that measured them.
@@ -29,15 +83,22 @@ pub(crate) type Reports = BTreeMap<PeerKey, Metrics>;
 
 impl Metrics {
     /// The metrics in a message, if they are possible.
-    pub(crate) fn from_message(message: Validation) -> Option<Metrics> {
-        let shares =
+    pub(crate) fn from_message(message: Validation, named: Vec<(String, u32)>) -> Option<Metrics> {
+        let [accuracy, balanced_accuracy, auc] =
             [message.accuracy, message.balanced_accuracy, message.auc].map(|bits| bits.map(f32::from_bits));
-        let ([accuracy, balanced_accuracy, auc], loss) = (shares, f32::from_bits(message.loss));
-        let is_possible = loss.is_finite()
-            && loss >= 0.0
-            && shares.iter().flatten().all(|share| (0.0..=1.0).contains(share));
-        let Validation { height, rows, .. } = message;
-        (is_possible && rows > 0).then_some(Metrics { height, rows, loss, accuracy, balanced_accuracy, auc })
+        let named = named.into_iter().map(|(name, bits)| (name, f32::from_bits(bits))).collect();
+        let (height, rows, loss) = (message.height, message.rows, f32::from_bits(message.loss));
+        Some(Metrics { height, rows, loss, accuracy, balanced_accuracy, auc, named })
+            .filter(Metrics::is_possible)
+    }
+
+    pub(crate) fn is_possible(&self) -> bool {
+        let shares = [self.accuracy, self.balanced_accuracy, self.auc];
+        self.rows > 0
+            && self.loss.is_finite()
+            && shares.iter().flatten().all(|share| (0.0..=1.0).contains(share))
+            && self.named.len() <= MAX_NAMED
+            && self.named.iter().all(|(name, value)| Extensions::is_metric_name(name) && value.is_finite())
     }
 
     pub(crate) fn message(&self) -> Validation {
@@ -53,22 +114,78 @@ impl Metrics {
         }
     }
 
-    /// The mean over some sites, weighted by their rows.
+    /// The mean over some sites, weighted by their rows. That of each metric covers the sites that have it.
     pub(crate) fn mean<'m>(all: impl Iterator<Item = &'m Metrics> + Clone) -> Option<Metrics> {
-        let mean = |metric: fn(&Metrics) -> Option<f32>| {
+        let mean = |metric: &dyn Fn(&Metrics) -> Option<f32>| {
             let known = all.clone().filter_map(|one| Some((f64::from(metric(one)?), f64::from(one.rows))));
             let (sum, rows) =
                 known.fold((0.0, 0.0), |(sum, all), (value, rows)| (sum + value * rows, all + rows));
             (rows > 0.0).then(|| (sum / rows) as f32)
         };
+        let names: BTreeSet<&String> = all.clone().flat_map(|one| one.named.keys()).collect();
+        let named = names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), mean(&|one| one.named.get(name).copied())?)));
         Some(Metrics {
             height: all.clone().map(|one| one.height).max()?,
             rows: all.clone().map(|one| one.rows).fold(0, u32::saturating_add),
-            loss: mean(|one| Some(one.loss))?,
-            accuracy: mean(|one| one.accuracy),
-            balanced_accuracy: mean(|one| one.balanced_accuracy),
-            auc: mean(|one| one.auc),
+            loss: mean(&|one| Some(one.loss))?,
+            accuracy: mean(&|one| one.accuracy),
+            balanced_accuracy: mean(&|one| one.balanced_accuracy),
+            auc: mean(&|one| one.auc),
+            named: named.collect(),
         })
+    }
+
+    /// The text that follows the loss, if these are the mean metrics of this many `sites`. Only the loss and the accuracy then
+    /// equal those of all rows together.
+    pub(crate) fn scores(&self, sites: usize) -> String {
+        let mut others = scores(None, self.balanced_accuracy, self.auc);
+        others.extend(self.named.iter().map(|(name, value)| format!(", {name} {value:.4}")));
+        if let Some(list) = others.strip_prefix(", ").filter(|_| sites > 1) {
+            others = format!(" (means of the sites' figures: {list})");
+        }
+        scores(self.accuracy, None, None) + &others
+    }
+}
+
+/// The metric that chooses the best state. The default is the lowest loss.
+#[derive(Debug, Default)]
+pub(crate) struct Criterion {
+    pub name: Option<String>,
+    pub maximize: bool,
+}
+
+impl Criterion {
+    pub(crate) fn of(manifest: &Manifest) -> Criterion {
+        let Extensions { best_metric, maximize, .. } = manifest.extensions();
+        Criterion { name: best_metric, maximize }
+    }
+
+    /// The metric, with the sign by which lower is better.
+    pub(crate) fn cost(&self, metrics: &Metrics) -> Option<f32> {
+        let value = match self.name.as_deref() {
+            None | Some("loss") => metrics.loss,
+            Some("accuracy") => metrics.accuracy?,
+            Some(name) => *metrics.named.get(name)?,
+        };
+        Some(if self.maximize { -value } else { value })
+    }
+
+    /// The mean cost in `reports`, over the sites that also have one in `other`.
+    pub(crate) fn shared_cost(&self, reports: &Reports, other: &Reports) -> Option<f32> {
+        let both =
+            reports.iter().filter(|(site, _)| other.get(*site).is_some_and(|one| self.cost(one).is_some()));
+        self.cost(&Metrics::mean(both.map(|(_, metrics)| metrics))?)
+    }
+
+    /// Whether a state looks damaged beside another, both at the sites that measured the two and by all their figures.
+    pub(crate) fn is_far_worse(&self, state: &Reports, other: &Reports) -> bool {
+        let jumps = |from: Option<f32>, to: Option<f32>| {
+            from.zip(to).is_some_and(|(from, to)| is_spike(from.into(), to.into()))
+        };
+        jumps(self.shared_cost(other, state), self.shared_cost(state, other))
+            && jumps(self.shared_cost(other, other), self.shared_cost(state, state))
     }
 }
 

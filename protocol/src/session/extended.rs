@@ -8,6 +8,7 @@ use crate::agreed::limits;
 use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::wire::{self, WireError};
 use crate::session::machines::worker::WorkDone;
+use crate::session::message::Validation;
 
 /// The tag of all extended messages on the wire, which follows the last one of `Message`.
 const TAG: u32 = 40;
@@ -18,10 +19,12 @@ const TAG: u32 = 40;
 pub enum ExtendedMessage {
     /// The sender will not be ready for this slot of a session with timed rounds, so the slot need not wait for it.
     Skip(Slot),
-    /// Changes of the owner that enter one block together, or not at all.
+    /// Changes of the owner that enter one block together, or not at all. An empty list withdraws the sender's earlier ones.
     Changes(Vec<Signed<ChangeRequest>>),
     /// A voter has found that this peer cannot follow at the pace of the planned link. It goes to that peer and to the owner.
     TooSlow(PeerKey),
+    /// A site's validation metrics, and those that its script has named, each as the bits of an f32.
+    Metrics(Validation, Vec<(String, u32)>),
 }
 
 /// An input for [`Session::handle_extended`](super::Session::handle_extended).
@@ -30,7 +33,8 @@ pub enum ExtendedMessage {
 pub enum ExtendedInput {
     /// A message has arrived from this peer.
     Message(PeerKey, ExtendedMessage),
-    /// The owner's user asks for these changes together. A rollback's blob must be in the store.
+    /// The owner's user asks for these changes together, in place of pending ones of the same settings. A rollback's blob must be
+    /// in the store.
     Changes(Vec<Change>),
     /// The remainder of a command to the engine is done: of the encoding for this slot, or else of a checkpoint.
     Finished(Option<Slot>, WorkDone),
@@ -73,6 +77,10 @@ mod tests {
         assert_eq!(ExtendedMessage::from_bytes(&bytes).unwrap(), skip);
         assert_eq!(ExtendedMessage::Changes(Vec::new()).to_bytes(), [40, 1, 0]);
         assert_eq!(ExtendedMessage::TooSlow(PeerKey([9; 32])).to_bytes(), [&[40, 2][..], &[9; 32]].concat());
+        let plain =
+            Validation { height: 5, rows: 10, loss: 0, accuracy: None, balanced_accuracy: None, auc: None };
+        let named = ExtendedMessage::Metrics(plain, vec![("f1".into(), 7)]);
+        assert_eq!(named.to_bytes(), [40, 3, 5, 10, 0, 0, 0, 0, 1, 2, b'f', b'1', 7]);
         assert!(Message::from_bytes(&bytes).is_err());
         assert!(ExtendedMessage::from_bytes(&[39, 0, 1, 7]).is_err());
     }

@@ -1,5 +1,7 @@
 //! An organizer recovers a session from its mishaps.
 
+use serde_json::json;
+
 use super::*;
 
 /// A model that learns within seconds.
@@ -43,7 +45,9 @@ fn a_wrecked_model_is_rolled_back_and_ends_like_an_undisturbed_one() {
     waits(&mut first, "has paused training for all");
     let wrecked = status(&creator);
     assert!(wrecked["validation_warning"].as_str().unwrap().contains("--rollback best"), "{wrecked}");
-    let (best, height) = (loss(&creator, "--best"), number(&wrecked, "best_height"));
+    let chosen = creator.objects("eval plays --best").remove(0);
+    let (best, height) = (chosen["loss"].as_f64().unwrap(), number(&chosen, "height"));
+    assert!(best < 1.01 * loss(&creator, &format!("--height {}", number(&wrecked, "best_height"))));
     assert!(loss(&creator, "") > 1.1 * best);
     assert_eq!(loss(&member, &format!("--height {height}")), best);
     member.runs("sample --best").refused(1, &["The owner and the voters keep one"]);
@@ -84,6 +88,22 @@ fn a_wrecked_model_is_rolled_back_and_ends_like_an_undisturbed_one() {
 }
 
 #[test]
+fn an_owner_who_only_votes_gets_the_best_of_what_the_others_have_trained() {
+    let (creator, member) = (User::new(), User::new());
+    let (mut first, _second, _) = train_together(&creator, &member);
+    first.event("validated");
+    creator.objects("pause");
+    let paused_at = number(&status(&creator), "height");
+    first.until("the member's work", |line| {
+        line["event"] == "block" && number(line, "height") > paused_at + 20
+    });
+    creator.objects("change --pause");
+    let best = creator.runs("eval plays --best --json");
+    assert!(best.stderr.contains("comparing the kept states and the latest"), "{best:?}");
+    assert!(number(&best.object(), "height") > paused_at + 8);
+}
+
+#[test]
 fn a_new_owner_resets_the_voters_after_a_restart_and_its_pending_changes_apply_together() {
     let (creator, owner) = (User::new(), User::new());
     let (mut first, invitation) = creator.creates("plays");
@@ -96,19 +116,50 @@ fn a_new_owner_resets_the_voters_after_a_restart_and_its_pending_changes_apply_t
     assert!(creator.objects("stop")[0]["warning"].as_str().unwrap().contains("no quorum without this peer"));
     first.wait();
 
-    let _unanswered = owner.starts("change --resume --period 3");
-    eventually("pending changes", || {
-        (status(&owner)["pending_changes"][1]["change"] == "resume").then_some(())
-    });
+    let pending = || status(&owner)["pending_changes"].take();
+    let _unanswered = owner.starts("change --resume --period 5 --learning-rate 5000%");
+    eventually("pending changes", || (pending()[2]["change"] == "resume").then_some(()));
+    assert_eq!(owner.objects("change --learning-rate 100%")[0]["in_effect"], true);
+    assert_eq!(pending(), json!([{ "change": "period", "value": 5 }, { "change": "resume" }]));
     second.signal(libc::SIGKILL);
     second.wait();
+    // An earlier release stored one list for each command.
+    let session = std::fs::read_dir(owner.dir().join("sessions")).unwrap().next().unwrap().unwrap();
+    let file = session.path().join("pending-changes.json");
+    let mut queue: Vec<Value> = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    queue.push(json!([{ "change": "period", "value": 3 }]));
+    std::fs::write(file, json!(queue).to_string()).unwrap();
     let mut second = owner.starts("run --least-step 100000");
     waits(&mut second, "no quorum without it");
     assert_eq!(status(&owner)["missing_voters"][0], key(&creator));
     owner.objects("reset --yes");
-    let [period, resume] = ["period", "resume"].map(|name| second.until(name, |line| line["change"] == name));
-    assert_eq!(period["height"], resume["height"]);
+    let [resume, period] = ["resume", "period"].map(|name| second.until(name, |line| line["change"] == name));
+    assert_eq!((&period["height"], &period["value"]), (&resume["height"], &3.into()));
     second.until("a block that counts it", |line| line["closed"][0]["counted"] == 1);
+    assert!(second.events("changed").all(|line| line["change"] != "learning_rate"));
+}
+
+#[test]
+fn a_member_that_was_away_resets_its_optimizer_once_and_gets_the_model_after_a_changed_end() {
+    let (creator, member) = (User::new(), User::new());
+    let mut first = creator.starts(&format!("-v {} --forever --keep-history", new("plays")));
+    let mut second = member.joins(first.event("founded")["invitation"].as_str().unwrap());
+    both_are_counted(&mut second);
+    second.interrupt();
+    creator.objects("change --rollback 1");
+    let resets = |log: &str| log.matches("the inner optimizer starts afresh").count();
+    for expected in [1, 0] {
+        let height = number(&status(&creator), "height");
+        let mut second = member.starts("-v run --least-step 100000");
+        second.until("a new block that counts two", |line| {
+            line["closed"][0]["counted"] == 2 && number(line, "height") > height
+        });
+        assert_eq!(resets(&second.interrupt()), expected);
+    }
+    creator.objects("change --end 1 --yes");
+    assert_eq!(last_block(&mut first)["digest"], last_block(&mut member.starts("run"))["digest"]);
+    let log = first.interrupt();
+    assert!(resets(&log) == 1 && log.contains("stays online"), "{log}");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::silos::{self, Silo};
 use crate::store::ChainReader;
 use crate::store::held_out::{self, Figures};
 use crate::store::notes::{CLIPPED, Clipped};
-use crate::store::validation::{self, Metrics};
+use crate::store::validation::{self, Metrics, Reports};
 use crate::terminal::output::{Output, columns};
 use crate::terminal::report::{noise_parts, noise_text};
 use crate::verify;
@@ -143,21 +143,29 @@ impl Former<'_> {
 }
 
 /// The validation metrics of all sites together, and of each.
-fn details(rows: &[Row<'_>], label: Option<&Label>) -> Option<String> {
-    let line = |name: String, metrics: &Metrics| {
-        let scores = validation::scores(metrics.accuracy, metrics.balanced_accuracy, metrics.auc);
+fn details(rows: &[Row<'_>], pooled: &Reports, label: Option<&Label>) -> Option<String> {
+    let line = |name: String, metrics: &Metrics, sites: usize| {
+        let scores = metrics.scores(sites);
         let error = match label {
             Some(Label { name, holds: Target::Value(scale) }) => {
                 format!(", root mean squared error of {name} {:.4}", metrics.loss.sqrt() * scale.spread)
             }
             _ => String::new(),
         };
-        format!("{name} on {} rows: loss {:.4}{scores}{error}", metrics.rows, metrics.loss)
+        format!(
+            "{name} on {} rows: loss {:.4}{scores}{error}, at height {}",
+            metrics.rows, metrics.loss, metrics.height
+        )
     };
-    let mean = Metrics::mean(rows.iter().filter_map(|row| row.validation))?;
+    let mean = Metrics::mean(pooled.values())?;
     let sites =
-        rows.iter().filter_map(|row| Some(line(format!("  {}", row.member.short()), row.validation?)));
-    Some(std::iter::once(line("Validation".into(), &mean)).chain(sites).collect::<Vec<_>>().join("\n"))
+        rows.iter().filter_map(|row| Some(line(format!("  {}", row.member.short()), row.validation?, 1)));
+    Some(
+        std::iter::once(line("Validation".into(), &mean, pooled.len()))
+            .chain(sites)
+            .collect::<Vec<_>>()
+            .join("\n"),
+    )
 }
 
 /// Lists the members.
@@ -211,7 +219,12 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         ));
     }
     let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
-    let sum = details(&rows, charter.manifest.data.schema().map(|schema| &schema.label)).or(sum);
+    let sum = details(
+        &rows,
+        &validation::latest_pooled(&folder),
+        charter.manifest.data.schema().map(|schema| &schema.label),
+    )
+    .or(sum);
     sum.iter().for_each(|sum| output.text(sum));
     for row in &rows {
         row.noise.iter().for_each(|noise| output.text(&noise_text(row.member, noise.unit, noise.epsilon)));

@@ -169,7 +169,8 @@ fn node_lines(object: &Object) -> Vec<String> {
     lines.extend(field(object, "paths").and_then(|paths| paths_line(&paths)));
     lines.push(format!("  traffic  {} sent, {} received", size("bytes_sent"), size("bytes_received")));
     let heights: Vec<u64> = field(object, "kept_heights").unwrap_or_default();
-    let best = field::<u64>(object, "best_height").map(|height| format!("{height} (best)"));
+    let best =
+        field::<u64>(object, "best_height").map(|height| format!("{height} (the best that was measured)"));
     let kept: Vec<String> = heights.iter().map(u64::to_string).chain(best).collect();
     lines.extend((!kept.is_empty()).then(|| format!("  kept     the states of heights {}", kept.join(", "))));
     let pending: Vec<Change> = field(object, "pending_changes").unwrap_or_default();

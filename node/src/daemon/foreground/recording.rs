@@ -108,12 +108,18 @@ impl Hosted {
                 ..Validation::default()
             },
             Report::Validated { height, sites, rows, loss, accuracy, balanced_accuracy, auc } => {
-                Validation::pooled(Metrics { height, rows, loss, accuracy, balanced_accuracy, auc }, sites)
+                Validation::pooled(
+                    Metrics { height, rows, loss, accuracy, balanced_accuracy, auc, ..Metrics::default() },
+                    sites,
+                )
             }
             _ => return None,
         };
         self.validation = Some(line.clone());
         self.summary.validated(validation);
+        if self.manifest.model.is_external() {
+            self.summary.read_named_metrics(&self.folder);
+        }
         if self.is_finished() {
             self.summary.curves.end_with(validation.loss);
             self.store_summary();

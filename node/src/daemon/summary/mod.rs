@@ -44,6 +44,9 @@ pub(crate) struct Summary {
     pub finished: Option<Finish>,
     /// The latest validation that no rollback has undone.
     pub result: Option<Validation>,
+    /// The metrics of that validation that a script has named.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_metrics: BTreeMap<String, f32>,
     /// The number of peers with counted tokens.
     pub contributors: usize,
     /// Past and present members, those with the most tokens first.
@@ -93,7 +96,7 @@ pub(crate) struct Peer {
 impl Validation {
     /// The mean `metrics` of this many sites.
     pub(crate) fn pooled(metrics: Metrics, sites: usize) -> Validation {
-        let Metrics { height, rows, loss, accuracy, balanced_accuracy, auc } = metrics;
+        let Metrics { height, rows, loss, accuracy, balanced_accuracy, auc, .. } = metrics;
         let (loss, rows, sites) = (loss.into(), Some(rows), Some(sites));
         Validation { height, loss, accuracy, balanced_accuracy, auc, rows, sites }
     }
@@ -103,9 +106,7 @@ impl Validation {
         if let Some((height, loss)) = validation::LOSS.read(folder) {
             return Some(Validation { height, loss: loss.into(), ..Validation::default() });
         }
-        let mut reports = validation::LATEST.read(folder);
-        let newest = reports.values().map(|metrics| metrics.height).max()?;
-        reports.retain(|_, metrics| metrics.height == newest);
+        let reports = validation::latest_pooled(folder);
         Some(Validation::pooled(Metrics::mean(reports.values())?, reports.len()))
     }
 
@@ -123,6 +124,7 @@ impl Summary {
         let known = summary.result.map(|result| result.height);
         if let Some(newer) = Validation::stored(folder).filter(|stored| Some(stored.height) > known) {
             summary.validated(newer);
+            summary.read_named_metrics(folder);
         }
         summary
     }
@@ -149,6 +151,7 @@ impl Summary {
             curves: History::default(),
             validation_losses: BTreeMap::new(),
             peers: self.peers.clone(),
+            named_metrics: self.named_metrics.clone(),
             ..*self
         }
     }
@@ -217,6 +220,12 @@ impl Summary {
         for peer in self.peers.iter_mut().filter(|_| sum > 0.0) {
             peer.weight = weights.get(&peer.key).map(|weight| *weight as f64 / sum);
         }
+    }
+
+    /// Completes the result, since events carry no named metrics.
+    pub(crate) fn read_named_metrics(&mut self, folder: &SessionFolder) {
+        let reports = self.result.map(|result| validation::reports_at(folder, result.height));
+        self.named_metrics = Metrics::mean(reports.unwrap_or_default().values()).unwrap_or_default().named;
     }
 
     /// Records a measurement. JSON has only finite numbers, so any other loss leaves no result.

@@ -1,7 +1,7 @@
 //! A summary as indented lines, for `status` and for the end of a run.
 
 use super::{Finish, Peer, Summary, Validation};
-use crate::store::validation::scores;
+use crate::store::validation::Metrics;
 
 /// The text names this many members with the most tokens.
 const MAX_NAMED: usize = 4;
@@ -16,14 +16,19 @@ impl Finish {
 }
 
 impl Validation {
-    fn text(&self) -> String {
-        let scores = scores(self.accuracy, self.balanced_accuracy, self.auc);
+    fn text(&self, summary: &Summary) -> String {
+        let Validation { accuracy, balanced_accuracy, auc, .. } = *self;
+        let named = summary.named_metrics.clone();
+        let scores = Metrics { accuracy, balanced_accuracy, auc, named, ..Metrics::default() }
+            .scores(self.sites.unwrap_or(1));
+        let head =
+            if summary.height > self.height { format!(" of {}", summary.height) } else { String::new() };
         let basis = match self.rows.zip(self.sites) {
             Some((rows, 1)) => format!(", on {rows} samples"),
             Some((rows, sites)) => format!(", on {rows} samples of {sites} sites"),
             None => String::new(),
         };
-        format!("validation loss {:.3}{scores} (at height {}{basis})", self.loss, self.height)
+        format!("validation loss {:.3}{scores} (at height {}{head}{basis})", self.loss, self.height)
     }
 }
 
@@ -55,7 +60,7 @@ impl Summary {
             Some(Peer { share, tokens, .. }) => format!("{:.1}%, {tokens} tokens", 100.0 * share),
             None => "0.0%, 0 tokens".into(),
         };
-        let result = self.result.map(|result| format!("  model    {}", result.text()));
+        let result = self.result.map(|result| format!("  model    {}", result.text(self)));
         let shares = (self.contributors > 0).then(|| format!("  shares   {}", self.shares()));
         [result, Some(format!("  my share {share}")), shares].into_iter().flatten().collect()
     }

@@ -1,5 +1,6 @@
 //! The first message to a script: the session's model, and what else the script must agree with.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::{Muon, huggingface};
@@ -18,7 +19,7 @@ use crate::engine::tensor_table::{NamedTensor, TensorTable};
 /// The version of the messages between node and script.
 const VERSION: u32 = 1;
 /// A revision adds messages, which only a script that names it gets.
-const REVISION: u32 = 2;
+const REVISION: u32 = 3;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Description {
@@ -34,8 +35,15 @@ pub(crate) struct Description {
     /// The samples of one epoch, if each site has its own dataset.
     epoch_samples: Option<u64>,
     stop_at: Option<u64>,
+    /// The metric that chooses the best state, if that is not the loss.
+    best_metric: Option<String>,
+    /// Whether the node may ask for gradients, and send their correction.
+    drift_correction: bool,
+    /// The session's values that a script's flat parameters lack.
+    #[serde(skip)]
+    pub(super) added: Range<usize>,
     #[serde(flatten)]
-    table: TensorTable,
+    pub(super) table: TensorTable,
     /// How to build and train a built-in language model; `None` for an external model.
     language: Option<Value>,
     /// The user's limits on compute.
@@ -53,10 +61,10 @@ impl Description {
     ) -> Result<Description, String> {
         let manifest = &charter.manifest;
         let (table, language) = match manifest.model {
-            Model::External(shape) => {
+            Model::External(_) => {
                 let file =
                     manifest.origin.companions().ok_or("the session's manifest names no tensor table")?;
-                (TensorTable::read(&blob(&file.root), shape.parameters)?, None)
+                (TensorTable::read(&blob(&file.root), manifest.own_parameters())?, None)
             }
             _ => (built_in_table(&manifest.model), Some(language(manifest, &blob)?)),
         };
@@ -70,6 +78,9 @@ impl Description {
             samples: shared_length(manifest),
             epoch_samples: manifest.extensions().epoch_samples,
             stop_at: manifest.stop_at,
+            best_metric: manifest.extensions().best_metric,
+            drift_correction: manifest.gradients().is_some(),
+            added: manifest.added_values(),
             table,
             language,
             threads: compute.threads,

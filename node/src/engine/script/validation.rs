@@ -1,41 +1,111 @@
 //! Serves a script between the steps of a command: it may borrow the certified parameters, and report how they do.
 
-use std::collections::VecDeque;
-use std::io::{self, BufRead, Read, Write};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::state::State;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, mpsc};
 
-use super::port::{MAX_LINE, Script, ScriptPort};
+use super::drift::pieces;
+use super::port::{LAST_WORD, MAX_LINE, Script, ScriptPort};
 use crate::store::validation::Metrics;
 
 /// The most reports that wait for the session. Each holds on to a state.
 const MAX_REPORTS: usize = 16;
 
-/// What a script has done besides training since the session last asked.
+/// What a script has done besides training since the session last asked, and what the session has for it.
 #[derive(Debug, Default)]
 pub(crate) struct Validated {
     /// The time for which it had the certified parameters.
     pub time: Duration,
     /// Its metrics, oldest first, each with the state that they are about.
     pub reports: VecDeque<(State, Metrics)>,
+    has_reported: Arc<Notify>,
+    /// The height of the state that it borrowed last.
+    pub lent: Height,
+    /// A later state that other sites have measured. The script gets that instead of the latest.
+    pub wanted: Option<State>,
+    /// The latest pooled metrics, or null.
+    pub pooled: Value,
+}
+
+#[derive(Debug, Deserialize)]
+struct Report {
+    loss: f32,
+    accuracy: Option<f32>,
+    samples: u32,
+    #[serde(default)]
+    named: BTreeMap<String, f32>,
+}
+
+impl Report {
+    fn metrics(self, height: Height) -> io::Result<Metrics> {
+        let Report { loss, accuracy, samples, named } = self;
+        let accuracy = accuracy.filter(|share| (0.0..=1.0).contains(share));
+        let metrics = Metrics { height, rows: samples.max(1), loss, accuracy, named, ..Metrics::default() };
+        Some(metrics)
+            .filter(Metrics::is_possible)
+            .ok_or_else(|| io::Error::other("its metrics are not valid"))
+    }
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "request", rename_all = "lowercase")]
 enum Request {
     Borrow,
-    Report {
-        loss: f32,
-        accuracy: Option<f32>,
-        samples: u32,
-    },
+    Report(Report),
     Return,
     /// The command's steps are done, and their losses follow.
     Losses,
+}
+
+fn next_request(requests: &mut impl BufRead) -> io::Result<Request> {
+    let mut line = String::new();
+    requests.by_ref().take(MAX_LINE).read_line(&mut line)?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+impl ScriptPort {
+    /// Waits until a script has made a report.
+    pub(crate) async fn reported(port: Option<&ScriptPort>) {
+        let Some(port) = port else { return std::future::pending().await };
+        let has_reported = port.validated().has_reported.clone();
+        has_reported.notified().await;
+    }
+
+    /// Tells a script that the session is complete at this height, if it can then still report. The channel closes when it disconnects.
+    pub(crate) fn ask_for_final_reports(&self, height: Height) -> Option<mpsc::Receiver<Metrics>> {
+        let script =
+            self.script().filter(|script| script.ready.get().is_some_and(|ready| ready.validates_end))?;
+        let metrics = self.validated().pooled.clone();
+        let end =
+            json!({ "command": "end", "complete": true, "error": null, "listens": true, "metrics": metrics });
+        let (sender, reports) = mpsc::channel(1);
+        let listen = move || -> io::Result<()> {
+            script.stream.set_write_timeout(Some(LAST_WORD))?;
+            script.send(&end)?;
+            let mut requests = BufReader::new(&script.stream);
+            while let Request::Report(report) = next_request(&mut requests)? {
+                sender.blocking_send(report.metrics(height)?).map_err(io::Error::other)?;
+            }
+            Ok(())
+        };
+        std::thread::Builder::new().name("script".into()).spawn(listen).ok().map(|_| reports)
+    }
+
+    /// Sends the pooled metrics to the script, which waits for them unless it has gone.
+    pub(crate) fn answer_final_report(&self) {
+        let answer = json!({ "command": "metrics", "metrics": self.validated().pooled });
+        if let Some(script) = self.script() {
+            let _ = script.send(&answer);
+        }
+    }
 }
 
 /// Answers requests until the losses follow. `ranges` says where each fragment of `state` lies in the flat parameters.
@@ -46,31 +116,20 @@ pub(super) fn serve(
     state: Option<&State>,
     ranges: &[Vec<Range<usize>>],
 ) -> io::Result<()> {
-    let mut borrowed = None;
+    let mut borrowed: Option<(Instant, State)> = None;
     loop {
-        let mut line = String::new();
-        requests.by_ref().take(MAX_LINE).read_line(&mut line)?;
-        match (serde_json::from_str(&line)?, state) {
-            (Request::Losses, _) => return Ok(()),
-            (Request::Borrow, Some(state)) => {
-                borrowed = Some(Instant::now());
-                lend(script, state, ranges)?;
+        match (next_request(requests)?, state, &borrowed) {
+            (Request::Losses, ..) => return Ok(()),
+            (Request::Borrow, Some(latest), _) => {
+                let state = port.validated().wanted.take().unwrap_or_else(|| latest.clone());
+                port.validated().lent = state.control.height;
+                let (_, state) = &*borrowed.insert((Instant::now(), state));
+                lend(port, script, state, ranges)?;
             }
-            (Request::Report { loss, accuracy, samples }, Some(state))
-                if borrowed.is_some() && loss.is_finite() =>
-            {
-                let (height, accuracy) =
-                    (state.control.height, accuracy.filter(|share| (0.0..=1.0).contains(share)));
-                let metrics = Metrics {
-                    height,
-                    rows: samples.max(1),
-                    loss,
-                    accuracy,
-                    balanced_accuracy: None,
-                    auc: None,
-                };
-                let reports = &mut port.validated().reports;
-                reports.push_back((state.clone(), metrics));
+            (Request::Report(report), _, Some((_, state))) => {
+                let Validated { reports, has_reported, .. } = &mut *port.validated();
+                reports.push_back((state.clone(), report.metrics(state.control.height)?));
+                has_reported.notify_one();
                 if reports.len() > MAX_REPORTS {
                     reports.pop_front();
                     tracing::warn!(
@@ -78,20 +137,22 @@ pub(super) fn serve(
                     );
                 }
             }
-            (Request::Return, _) => {
-                port.validated().time += borrowed.take().map_or(Duration::ZERO, |at| at.elapsed())
+            (Request::Return, ..) => {
+                port.validated().time += borrowed.take().map_or(Duration::ZERO, |(at, _)| at.elapsed())
             }
-            (request, _) => return Err(io::Error::other(format!("{request:?} is out of place"))),
+            (request, ..) => return Err(io::Error::other(format!("{request:?} is out of place"))),
         }
     }
 }
 
-fn lend(script: &Script, state: &State, ranges: &[Vec<Range<usize>>]) -> io::Result<()> {
+fn lend(port: &ScriptPort, script: &Script, state: &State, ranges: &[Vec<Range<usize>>]) -> io::Result<()> {
     for (outer, ranges) in state.arrays[0].iter().zip(ranges) {
         let (values, mut at) = (outer.to_vec(), 0);
         for range in ranges {
-            script.send(&json!({ "command": "write", "start": range.start, "end": range.end }))?;
-            (&script.stream).write_all(bytemuck::cast_slice(&values[at..at + range.len()]))?;
+            for (Range { start, end }, part) in pieces(range, &port.description.added) {
+                script.send(&json!({ "command": "write", "start": start, "end": end }))?;
+                (&script.stream).write_all(bytemuck::cast_slice(&values[at..][part]))?;
+            }
             at += range.len();
         }
     }

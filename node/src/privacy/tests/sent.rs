@@ -95,12 +95,14 @@ fn every_field_of_a_name_and_of_a_declaration_is_logged() {
 
 /// No pattern in this crate can be exhaustive for these, so they are found by decoding each tag with zeros for its fields.
 #[test]
-fn no_extended_message_is_about_the_data_of_a_site() {
+fn only_one_extended_message_is_about_the_data_of_a_site() {
     let decoded = |tag: u8| {
         (0..1024)
             .find_map(|zeros| ExtendedMessage::from_bytes(&[vec![40, tag], vec![0; zeros]].concat()).ok())
     };
-    let all: Vec<ExtendedMessage> = (0..16).filter_map(decoded).collect();
+    let is_logged = |message: &ExtendedMessage| matches!(message, ExtendedMessage::Metrics(..));
+    let all: Vec<ExtendedMessage> =
+        (0..16).filter_map(decoded).filter(|message| !is_logged(message)).collect();
     let harmless = [
         ExtendedMessage::Skip(Slot { stream: 0, ordinal: 0 }),
         ExtendedMessage::Changes(Vec::new()),

@@ -138,7 +138,7 @@ impl Driver {
         self.send_bytes(to, &bytes);
     }
 
-    fn send_bytes(&self, to: &[PeerKey], bytes: &[u8]) {
+    pub(super) fn send_bytes(&self, to: &[PeerKey], bytes: &[u8]) {
         let session = self.session_id();
         // The session may still list peers that have been removed.
         for peer in to.iter().filter(|peer| self.parts.members.hears(peer)) {

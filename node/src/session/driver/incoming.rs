@@ -18,6 +18,9 @@ impl Driver {
                 None => self.parts.control.report(id, Verdict::Ignore),
             },
             NetEvent::Message { from, bytes, gossip: None } => match ExtendedMessage::from_bytes(&bytes) {
+                Ok(ExtendedMessage::Metrics(metrics, named)) => {
+                    self.validation_received(from, metrics, named)
+                }
                 Ok(message) if self.parts.members.hears(&from) => {
                     self.session.handle_extended(self.now(), ExtendedInput::Message(from, message))
                 }
@@ -78,7 +81,7 @@ impl Driver {
                 tracing::debug!(from = %from.short(), "ignoring the message of a peer without an invitation");
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
-            Ok(Message::Validation(metrics)) => self.validation_received(from, metrics),
+            Ok(Message::Validation(metrics)) => self.validation_received(from, metrics, Vec::new()),
             Ok(Message::DialBack) => self.dial_back(from),
             Ok(Message::Redeemed { ticket, guest }) => {
                 admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));

@@ -1,7 +1,7 @@
 //! Keeps the best state and a few spaced older ones at the owner and the voters, within the limits on disk space and writes.
 //!
 //! The best state has the lowest validation loss. Without validation, it is the older state after which this peer's training loss
-//! was lowest. Tables have their own rule, in `validation.rs`.
+//! was lowest. For tables and for scripts that validate, `validation.rs` chooses it, at every site.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -40,6 +40,8 @@ pub(super) struct KeptStates {
     losses: (f64, u32),
     /// The state that the engine is validating.
     validated: Option<State>,
+    /// The best state of `validation.rs`, until the budget of writes allows it.
+    unwritten: Option<(State, Reports)>,
     /// The budget of writes has refused a better state, so it is saved for the next one.
     is_saving_up: bool,
     has_warned_of_spike: bool,
@@ -55,6 +57,7 @@ impl KeptStates {
             latest_tokens: None,
             losses: (0.0, 0),
             validated: None,
+            unwritten: None,
             is_saving_up: false,
             has_warned_of_spike: false,
             has_warned_of_disk: false,
@@ -75,30 +78,53 @@ pub(super) fn has_untried_rate(control: &ControlPage) -> bool {
     since_new_rate.last().is_some_and(|(height, _)| is_recent(*height) || control.is_paused())
 }
 
+/// Whether there has been a rollback after this height.
+pub(super) fn was_rolled_back(control: &ControlPage, height: Height) -> bool {
+    control.changes().iter().any(|(at, change)| *at > height && change.rollback().is_some())
+}
+
 impl Driver {
-    pub(super) fn state_writer(&self) -> StateWriter {
+    fn state_writer(&self) -> StateWriter {
         StateWriter { folder: self.parts.folder.clone(), store: self.parts.reader.clone() }
     }
 
-    fn would_keep_head(&self) -> bool {
+    fn is_owner_or_voter(&self) -> bool {
         let (control, me) = (&self.session.state().control, self.parts.control.key());
-        (self.parts.charter.owner(control) == Some(me) || control.seat_of(&me).is_some())
-            && self.session.chain_end() <= control.height
-            && !has_untried_rate(control)
+        self.parts.charter.owner(control) == Some(me) || control.seat_of(&me).is_some()
+    }
+
+    fn would_keep_head(&self) -> bool {
+        let control = &self.session.state().control;
+        self.is_owner_or_voter() && self.session.chain_end() <= control.height && !has_untried_rate(control)
     }
 
     pub(super) fn validation_begins(&mut self) {
         self.kept.validated = self.would_keep_head().then(|| self.session.state().clone());
     }
 
-    /// Judges a state by the metrics that a script has reported in this event.
-    pub(super) fn script_validated(&mut self, state: State, event: &Event) {
-        // The best state so far was chosen by the training loss.
-        if !self.has_script_metrics() {
-            self.kept.best_loss = None;
+    /// Keeps the state that `validation.rs` has chosen. If it `displaces` the best one, that stays as an older state.
+    pub(super) fn keep_best(&mut self, state: State, reports: Reports, displaces: bool) {
+        if !(self.pools_metrics() || self.parts.charter.features.validation || self.is_owner_or_voter()) {
+            return;
         }
-        self.kept.validated = self.would_keep_head().then_some(state);
-        self.observe_loss(event);
+        if displaces {
+            let bytes = bytes_of(&state);
+            self.write_best();
+            self.write_state(move |writer| writer.demote_best().and_then(|()| thin_out(writer, bytes)));
+        }
+        (self.kept.unwritten, self.kept.is_saving_up) = (Some((state, reports)), false);
+    }
+
+    fn write_best(&mut self) {
+        if let Some((state, reports)) = self.kept.unwritten.take() {
+            self.write_state(move |writer| writer.keep_best(&state, reports));
+        }
+    }
+
+    /// Writes the best state whatever the budget of writes, and waits for that.
+    pub(super) async fn flush_best(&mut self) {
+        self.write_best();
+        self.finish_writing().await;
     }
 
     pub(super) fn observe_loss(&mut self, event: &Event) {
@@ -130,17 +156,20 @@ impl Driver {
         self.kept.is_saving_up = is_best && !self.session.may_keep_state(self.now());
         (is_best && !self.kept.is_saving_up).then(|| {
             self.kept.best_loss = Some(loss);
-            let metrics = Metrics { height, rows, loss, accuracy: None, balanced_accuracy: None, auc: None };
+            let metrics = Metrics { height, rows, loss, ..Metrics::default() };
             [(self.parts.control.key(), metrics)].into()
         })
     }
 
-    /// Keeps the head as an older state, if that is due.
+    /// Keeps the head as an older state, if that is due. An unwritten best state comes first.
     pub(super) async fn keep_older_state(&mut self) {
         if self.kept.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
             return;
         }
         self.finish_writing().await;
+        if self.kept.unwritten.is_some() && self.session.may_keep_state(self.now()) {
+            self.write_best();
+        }
         let (control, (latest, at)) = (&self.session.state().control, self.kept.latest);
         let (height, tokens) = (control.height, control.counted_tokens);
         let spacing = if at.elapsed() >= DUE_AFTER.1 { 0 } else { height / DUE_AFTER.0 };
@@ -161,9 +190,7 @@ impl Driver {
         let state = self.session.state().clone();
         self.write_state(move |writer| {
             writer.keep_older(&state)?;
-            let heights = states::older(&writer.folder);
-            let surplus = least_useful(&heights).filter(|_| heights.len() > older_states(bytes_of(&state)));
-            surplus.map_or(Ok(()), |height| writer.remove_older(height))
+            thin_out(writer, bytes_of(&state))
         });
     }
 
@@ -171,17 +198,14 @@ impl Driver {
     async fn judge_by_training_loss(&mut self) {
         let (charter, (sum, count), height) = (&self.parts.charter, self.kept.losses, self.kept.latest.0);
         let has_validation = charter.features.validation
-            || self.has_script_metrics()
+            || !self.validating.latest.is_empty()
             || self.parts.script.is_none() && !charter.counts_rounds();
-        let was_undone = self
-            .session
-            .state()
-            .control
-            .changes()
-            .iter()
-            .any(|(at, change)| *at > height && change.rollback().is_some());
+        let was_undone = was_rolled_back(&self.session.state().control, height);
         if has_validation || was_undone || count == 0 || self.kept.latest_tokens.is_none() {
             return;
+        }
+        if self.validating.record.add_height(height) {
+            self.store_validation().await;
         }
         let loss = sum / f64::from(count);
         let best = self.kept.best_loss.filter(|best| count >= MIN_LOSSES && is_spike((*best).into(), loss));
@@ -189,7 +213,8 @@ impl Driver {
             (std::mem::replace(&mut self.kept.has_warned_of_spike, best.is_some()), best)
         {
             self.report(Event::Warning(format!(
-                "this peer's training loss has jumped from {best:.3} to {loss:.3}. If it stays high, the model is damaged. {SPIKE_REMEDY}"
+                "this peer's training loss has jumped from {best:.3} to {loss:.3}. If it stays high, the model is damaged. {}",
+                self.own_noise().advise(SPIKE_REMEDY)
             )))
             .await;
         }
@@ -213,7 +238,7 @@ impl Driver {
         }));
     }
 
-    pub(super) async fn finish_writing(&mut self) {
+    async fn finish_writing(&mut self) {
         let Err(reason) = outcome(self.kept.writing.take()).await else { return };
         self.kept.best_loss = states::best(&self.parts.folder).map(|best| best.loss);
         if !std::mem::replace(&mut self.kept.has_warned_of_disk, true) {
@@ -232,7 +257,16 @@ fn older_states(bytes: u64) -> usize {
     (4_000_000_000 / bytes.max(1)).clamp(1, 4) as usize
 }
 
-fn bytes_of(state: &State) -> u64 {
+/// Deletes an older state of this size if there are too many. The best displaced one stays, and does not count.
+fn thin_out(writer: &StateWriter, bytes: u64) -> Result<(), StoreError> {
+    let displaced = states::displaced(&writer.folder).unwrap_or_default();
+    let mut heights = states::older(&writer.folder);
+    heights.retain(|height| displaced.values().all(|metrics| metrics.height != *height));
+    let surplus = least_useful(&heights).filter(|_| heights.len() > older_states(bytes));
+    surplus.map_or(Ok(()), |height| writer.remove_older(height))
+}
+
+pub(super) fn bytes_of(state: &State) -> u64 {
     state.pages().map(|page| page.bytes().len() as u64).sum()
 }
 

@@ -6,6 +6,7 @@
 
 mod act;
 mod audited;
+mod candidates;
 mod clipped;
 mod conclusion;
 mod credit;
@@ -27,8 +28,8 @@ mod shards;
 mod validation;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use driftless_protocol::agreed::block::{Admittance, Height};
@@ -50,10 +51,10 @@ use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle};
 use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
+use crate::engine::validator::Validator;
 use crate::privacy::{DatasetSize, Site};
 use crate::store::notes::PENDING_CHANGES;
 use crate::store::thread::StoreThread;
-use crate::store::validation::{LATEST, Reports};
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
 use overhead::Overhead;
@@ -67,7 +68,6 @@ pub(crate) use owner::OwnerRequest;
 pub(crate) use peers::{Seen, source};
 pub use report::{SessionEvent, SessionStatus};
 pub(crate) use shards::{SHARD_CACHE, Shards};
-pub(crate) use validation::Validating;
 
 /// Capacity of the queue of inputs from threads and tasks.
 pub(crate) const INPUTS: usize = 512;
@@ -147,7 +147,7 @@ pub(crate) struct Parts {
     /// The privacy budget and the audit log.
     pub site: Arc<Site>,
     /// Present if the built-in engine trains on a table under rules 6.
-    pub validating: Option<Validating>,
+    pub validator: Option<Arc<Mutex<Validator>>>,
     /// The threads that may compute an outer step.
     pub threads: usize,
     pub signer: Signer,
@@ -192,8 +192,7 @@ pub(crate) struct Driver {
     dialling: Dialling,
     exchange: credit::Exchange,
     overhead: Overhead,
-    /// Each site's latest metrics, if a script validates.
-    script_metrics: Reports,
+    validating: validation::Validating,
     /// The temporary arrays of outer steps.
     buffers: Buffers,
     kept: kept_states::KeptStates,
@@ -226,7 +225,7 @@ impl Driver {
             session,
             exchange: credit::Exchange::new(),
             overhead: Overhead::new(&parts.control),
-            script_metrics: LATEST.read(&parts.folder),
+            validating: validation::Validating::of(&parts),
             buffers: Buffers::default(),
             kept: kept_states::KeptStates::of(&parts.folder),
             changes: owner::StoredChanges {
@@ -255,6 +254,7 @@ impl Driver {
     pub async fn run(mut self, mut channels: Channels) -> Result<Ending, DriverError> {
         self.restore_gossip_key();
         self.restore_credit();
+        self.pass_metrics_to_script();
         for peer in self.parts.control.connected() {
             self.greet(peer);
         }
@@ -262,8 +262,13 @@ impl Driver {
             Ok(()) => self.drive(&mut channels).await,
             Err(error) => Err(error),
         };
-        self.judge().await;
-        self.finish_writing().await;
+        if let Ok(Ending::Complete) = outcome {
+            // The script may use the folder before it disconnects.
+            self.flush_best().await;
+            self.validate_final_model(&mut channels).await;
+        }
+        self.judge_all().await;
+        self.flush_best().await;
         self.store_credit().await;
         let script = self.parts.script.clone();
         self.close().await;
@@ -290,7 +295,6 @@ impl Driver {
             self.act_on_outputs().await?;
             // A state is kept with its block, which is on disk now.
             self.validate().await;
-            self.take_script_metrics().await;
             self.keep_older_state().await;
             self.act_on_outputs().await?;
             self.store_clipped();
@@ -322,6 +326,7 @@ impl Driver {
                 let now = self.now();
                 self.session.handle_extended(now, input);
             }
+            () = ScriptPort::reported(self.parts.script.as_deref()) => {}
             Some(event) = channels.net.recv() => self.net_event(event),
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),
             Some(command) = channels.commands.recv() => self.feed(command),

@@ -1,14 +1,26 @@
-//! Compares the validation losses of successive states, and detects when they no longer improve.
+//! Compares the validation metrics of successive states, and detects when they no longer improve.
 
-use crate::store::validation::{Metrics, Reports};
+use crate::store::validation::{Criterion, Reports};
 
 /// Training has converged after this many validations without a gain ...
 const PATIENCE: u32 = 8;
 /// ... of this share of the loss, and of this much.
 const GAIN: (f32, f32) = (1e-3, 1e-4);
 
+/// How a state compares with the best one so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Better,
+    /// It becomes the best without being better, because the other does not speak for all sites.
+    Displaces,
+    Worse,
+    /// It is so much worse that it is probably damaged.
+    Damaged,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Plateau {
+    criterion: Criterion,
     /// The metrics of the best state so far.
     best: Reports,
     /// The validations since the last gain.
@@ -16,24 +28,34 @@ pub(super) struct Plateau {
 }
 
 impl Plateau {
-    pub(super) fn after(best: Reports) -> Plateau {
-        Plateau { best, stale: 0 }
+    pub(super) fn after(best: Reports, criterion: Criterion) -> Plateau {
+        Plateau { criterion, best, stale: 0 }
     }
 
-    /// Takes the metrics of the next state, and returns whether it is the best so far. Only sites that measured both states
-    /// count, so a lost report changes nothing. A best state from before the height `since` is replaced in any case.
-    pub(super) fn offer(&mut self, reports: &Reports, since: u64) -> bool {
-        let loss = |of: &Reports, and: &Reports| {
-            let both = of.iter().filter(|(site, metrics)| and.contains_key(site) && metrics.height >= since);
-            Metrics::mean(both.map(|(_, metrics)| metrics)).map_or(f32::MAX, |mean| mean.loss)
+    /// Judges a state, unless its reports lack the criterion. Only sites that measured both states count, so a lost report
+    /// changes nothing. A best state from before the height `since` is replaced in any case, and one that some of these sites have
+    /// not measured is replaced unless this one is damaged. A state that is not `is_new` is offered again, with more reports.
+    pub(super) fn offer(&mut self, reports: &Reports, since: u64, is_new: bool) -> Option<Verdict> {
+        let Plateau { criterion, best, stale } = self;
+        criterion.shared_cost(reports, reports)?;
+        let height = |reports: &Reports| reports.values().next().map(|metrics| metrics.height);
+        let costs = criterion.shared_cost(best, reports).zip(criterion.shared_cost(reports, best));
+        let is_outdated = costs.is_none() || height(best) < Some(since);
+        let is_wider = reports.len() > best.len();
+        let verdict = match costs {
+            _ if best.is_empty() || height(best) == height(reports) => Verdict::Better,
+            Some((before, now)) if now < before => Verdict::Better,
+            _ if is_outdated => Verdict::Displaces,
+            _ if criterion.is_far_worse(reports, best) => Verdict::Damaged,
+            _ if is_wider => Verdict::Displaces,
+            _ => Verdict::Worse,
         };
-        let (before, now) = (loss(&self.best, reports), loss(reports, reports));
-        let now = if before == f32::MAX { now } else { loss(reports, &self.best) };
-        self.stale = if before - now > (GAIN.0 * now).max(GAIN.1) { 0 } else { self.stale + 1 };
-        if now < before {
-            self.best.clone_from(reports);
+        let has_gained = costs.is_some_and(|(before, now)| before - now > (GAIN.0 * now).max(GAIN.1));
+        *stale = if has_gained || is_outdated { 0 } else { *stale + u32::from(is_new) };
+        if let Verdict::Better | Verdict::Displaces = verdict {
+            best.clone_from(reports);
         }
-        now < before
+        Some(verdict)
     }
 
     pub(super) fn is_reached(&self) -> bool {
@@ -45,35 +67,39 @@ impl Plateau {
 mod tests {
     use driftless_protocol::PeerKey;
 
+    use super::Verdict::{Better, Damaged, Displaces, Worse};
     use super::*;
+    use crate::store::validation::Metrics;
 
     /// Each site has as many rows as its number.
     fn reports(height: u64, losses: &[(u8, f32)]) -> Reports {
-        let metrics = |rows: u8, loss| Metrics {
-            height,
-            rows: rows.into(),
-            loss,
-            accuracy: None,
-            balanced_accuracy: None,
-            auc: None,
-        };
+        let metrics = |rows: u8, loss| Metrics { height, rows: rows.into(), loss, ..Metrics::default() };
         losses.iter().map(|(site, loss)| (PeerKey([*site; 32]), metrics(*site, *loss))).collect()
     }
 
     #[test]
     fn states_are_compared_on_the_rows_that_measured_both() {
         let mut plateau = Plateau::default();
-        assert!(plateau.offer(&reports(1, &[(10, 0.2), (90, 0.6)]), 0));
-        assert!(!plateau.offer(&reports(2, &[(10, 0.3)]), 0), "the harder site's report was lost");
-        assert!(plateau.offer(&reports(3, &[(10, 0.4), (90, 0.5)]), 0), "0.49 is below 0.56");
+        assert_eq!(plateau.offer(&reports(1, &[(10, 0.2), (90, 0.6)]), 0, true), Some(Better));
+        assert_eq!(plateau.offer(&reports(2, &[(10, 0.3)]), 0, true), Some(Worse), "a report was lost");
+        // 0.49 is below 0.56.
+        assert_eq!(plateau.offer(&reports(3, &[(10, 0.4), (90, 0.5)]), 0, true), Some(Better));
         for height in 4..12 {
             assert!(!plateau.is_reached());
-            plateau.offer(&reports(height, &[(10, 0.4), (90, 0.4999)]), 0);
+            plateau.offer(&reports(height, &[(10, 0.4), (90, 0.4999)]), 0, true);
         }
         assert!(plateau.is_reached());
-        assert!(
-            plateau.offer(&reports(13, &[(10, 0.9), (90, 0.9)]), 12) && !plateau.is_reached(),
-            "a site has joined"
-        );
+        // A site has joined.
+        assert_eq!(plateau.offer(&reports(13, &[(10, 0.9), (90, 0.9)]), 12, true), Some(Displaces));
+        assert!(!plateau.is_reached());
+    }
+
+    #[test]
+    fn more_sites_overrule_fewer_unless_their_state_is_damaged() {
+        let verdict = |alone, both: &[(u8, f32)]| {
+            Plateau::after(reports(1, &[(10, alone)]), Criterion::default()).offer(&reports(2, both), 0, true)
+        };
+        assert_eq!(verdict(0.7, &[(10, 2.0), (90, 0.3)]), Some(Displaces));
+        assert_eq!(verdict(0.13, &[(10, 0.69), (90, 0.69)]), Some(Damaged));
     }
 }

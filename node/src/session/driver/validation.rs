@@ -1,79 +1,123 @@
-//! Validates the certified states of a table session, pools the sites' metrics, keeps the best state, and declares convergence.
+//! Pools the sites' validation metrics of a table or a script, keeps the best state by them, and stops training early.
+//!
+//! This peer measures a table's model itself, and a script's reports come from `script_metrics.rs`. A state then waits for the other
+//! sites' reports (`candidates.rs`), and is compared with the best one (`plateau.rs`).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::PoisonError;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::{Change, Height};
+use driftless_protocol::agreed::membership::{ControlPage, MAX_MEMBERS};
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
 use driftless_protocol::session::message::Validation;
 
-use super::Driver;
-use super::kept_states::has_untried_rate;
-use super::plateau::Plateau;
+use super::candidates::{Candidate, Candidates, has_lapsed};
+use super::kept_states::{has_untried_rate, was_rolled_back};
+use super::plateau::{Plateau, Verdict};
+use super::{Driver, OwnerRequest, Parts};
 use crate::engine::parameters;
 use crate::engine::quality::Quality;
-use crate::engine::validator::{Measured, SAMPLE, VALIDATIONS, Validator};
-use crate::store::validation::{self, Metrics, Reports};
-use crate::store::{SessionFolder, states};
+use crate::engine::validator::{Measured, SAMPLE, VALIDATIONS};
+use crate::store::states;
+use crate::store::validation::{Criterion, LATEST, Metrics, RECORD, Record, Reports};
 
 /// The most tokens between two validations.
 const LONGEST_INTERVAL: u64 = 1 << 17;
+/// A site that has missed more rounds in a row is absent.
+const MAX_MISSED: u16 = 2;
 
 /// The validation of one running session.
-pub(crate) struct Validating {
-    validator: Arc<Mutex<Validator>>,
+pub(super) struct Validating {
     /// The counted tokens when this peer last looked.
     tokens: Option<u64>,
     /// Each site's latest metrics.
-    latest: Reports,
-    /// The state that was measured last, until the other sites have reported on it.
-    candidate: Option<(State, Reports)>,
+    pub latest: Reports,
+    pub candidates: Candidates,
+    pub record: Record,
     plateau: Plateau,
 }
 
 impl Validating {
-    pub(crate) fn new(validator: Validator, folder: &SessionFolder) -> Validating {
-        let (latest, plateau) =
-            (validation::LATEST.read(folder), Plateau::after(states::best_reports(folder)));
+    pub(super) fn of(Parts { folder, charter, .. }: &Parts) -> Validating {
+        let latest = LATEST.read(folder);
+        // Until a script validates, the best state is chosen by the training loss.
+        let is_validated = charter.features.validation || !latest.is_empty();
+        let best = if is_validated { states::best_reports(folder) } else { Reports::new() };
+        let plateau = Plateau::after(best, Criterion::of(&charter.manifest));
         Validating {
-            validator: Arc::new(Mutex::new(validator)),
             tokens: None,
             latest,
-            candidate: None,
+            candidates: Candidates::default(),
+            record: RECORD.read(folder),
             plateau,
         }
     }
+
+    /// The height at which the newest member joined. A site that has returned is not new.
+    fn newest_arrival(&mut self, control: &ControlPage) -> Height {
+        let known = &mut self.record.first_joined;
+        if known.len() > MAX_MEMBERS {
+            known.retain(|site, _| control.member(site).is_some());
+        }
+        control
+            .members
+            .iter()
+            .map(|member| *known.entry(member.key).or_insert(member.joined))
+            .max()
+            .unwrap_or(0)
+    }
+}
+
+fn is_present(control: &ControlPage, site: &PeerKey) -> bool {
+    control.member(site).is_some_and(|member| member.missed.iter().all(|missed| *missed <= MAX_MISSED))
 }
 
 impl Driver {
-    /// Measures the state if that is due, and judges it once the other sites have reported.
+    /// Takes this peer's new metrics, and judges the states on which all sites have reported.
     pub(super) async fn validate(&mut self) {
-        let (control, manifest) = (&self.session.state().control, &self.parts.charter.manifest);
-        let Some(validating) = &mut self.parts.validating else { return };
-        let interval = (manifest.training.budget_tokens / VALIDATIONS).clamp(1, LONGEST_INTERVAL);
-        let tokens = control.counted_tokens;
-        let before = validating.tokens.replace(tokens).unwrap_or(tokens);
-        let is_last = tokens > before && (control.has_converged() || self.parts.charter.is_complete(control));
-        let is_replayed = self.session.chain_end() > control.height;
-        if (tokens / interval > before / interval && !has_untried_rate(control) || is_last) && !is_replayed {
-            self.judge().await;
-            if let Err(error) = self.measure().await {
-                tracing::warn!("cannot validate the model: {error}");
-            }
+        if self.pools_metrics() {
+            self.validating.candidates.remember(self.session.state());
         }
-        let reports = self.parts.validating.as_ref().and_then(|validating| validating.candidate.as_ref());
-        if reports.is_some_and(|(_, reports)| self.reporting_sites().all(|site| reports.contains_key(&site)))
+        if self.is_measurement_due()
+            && let Err(error) = self.measure().await
         {
-            self.judge().await;
+            tracing::warn!("cannot validate the model: {error}");
         }
+        self.take_script_metrics();
+        self.judge_ready().await;
+        self.offer_to_script();
     }
 
-    /// The other members that send their metrics to this one.
-    fn reporting_sites(&self) -> impl Iterator<Item = PeerKey> {
-        let control = &self.session.state().control;
-        self.other_sites()
-            .into_iter()
-            .filter(|key| control.declaration(key).is_none_or(|declared| declared.noise.is_none()))
+    /// Whether the members have validation rows of their own, and report on them.
+    pub(super) fn pools_metrics(&self) -> bool {
+        let charter = &self.parts.charter;
+        charter.manifest.data.is_private()
+            && (charter.features.validation || charter.manifest.model.is_external())
+    }
+
+    fn has_finished(&self, control: &ControlPage) -> bool {
+        control.has_converged() || self.parts.charter.is_complete(control)
+    }
+
+    fn is_measurement_due(&mut self) -> bool {
+        let (control, manifest) = (&self.session.state().control, &self.parts.charter.manifest);
+        let interval = (manifest.training.budget_tokens / VALIDATIONS).clamp(1, LONGEST_INTERVAL);
+        let tokens = control.counted_tokens;
+        let before = self.validating.tokens.replace(tokens).unwrap_or(tokens);
+        let is_last = tokens > before && self.has_finished(control);
+        let is_replayed = self.session.chain_end() > control.height;
+        (tokens / interval > before / interval && !has_untried_rate(control) || is_last) && !is_replayed
+    }
+
+    /// The sites whose metrics can be expected here, which may include this one. A script validates only while it trains.
+    fn reporting_sites(&self) -> Vec<PeerKey> {
+        let (control, mut sites) = (&self.session.state().control, self.other_sites());
+        sites.retain(|key| control.declaration(key).is_none_or(|declared| declared.noise.is_none()));
+        let measures = self.parts.script.is_some() || self.parts.validator.is_some();
+        sites.extend(measures.then(|| self.parts.control.key()));
+        sites.retain(|key| self.parts.charter.features.validation || is_present(control, key));
+        sites
     }
 
     /// The connected members, if each has its own rows.
@@ -86,8 +130,7 @@ impl Driver {
 
     /// How the head's model does on this site's validation rows, if it has some.
     pub(super) async fn measured(&mut self) -> Result<Option<Measured>, String> {
-        let Some(validator) = self.parts.validating.as_ref().map(|validating| validating.validator.clone())
-        else {
+        let Some(validator) = self.parts.validator.clone() else {
             return Ok(None);
         };
         let values = parameters::from_state(&self.parts.charter, self.session.state())
@@ -100,74 +143,164 @@ impl Driver {
 
     async fn measure(&mut self) -> Result<(), String> {
         let Some(Measured { rows, loss, quality, .. }) = self.measured().await? else { return Ok(()) };
-        let (state, me) = (self.session.state().clone(), self.parts.control.key());
+        let state = self.session.state().clone();
         let classes = if let Quality::Classes(classes) = &quality { Some(classes) } else { None };
         // With one class only, the balanced accuracy would be that class's recall.
         let (balanced_accuracy, auc) =
             classes.and_then(|classes| Some((classes.balanced_accuracy as f32, classes.auc? as f32))).unzip();
         let (height, accuracy) = (state.control.height, classes.map(|classes| classes.accuracy as f32));
-        let metrics =
-            Metrics { height, rows: rows as u32, loss: loss as f32, accuracy, balanced_accuracy, auc };
-        if state.control.member(&me).is_some() {
-            self.share_metrics(metrics, classes.map(|classes| &classes.confusion[..]));
-        }
-        if let Some(validating) = &mut self.parts.validating {
-            validating.latest.insert(me, metrics);
-            let same = validating.latest.iter().filter(|(_, metrics)| metrics.height == height);
-            validating.candidate = Some((state, same.map(|(site, metrics)| (*site, *metrics)).collect()));
-        }
+        // JSON has only finite numbers.
+        let (rows, loss) = (rows as u32, (loss as f32).min(f32::MAX));
+        let metrics = Metrics { height, rows, loss, accuracy, balanced_accuracy, auc, ..Metrics::default() };
+        self.report_own(state, metrics.clone(), metrics, classes.map(|classes| &classes.confusion[..]));
         Ok(())
     }
 
-    pub(super) fn validation_received(&mut self, from: PeerKey, message: Validation) {
-        let control = &self.session.state().control;
-        let is_site = self.parts.charter.manifest.data.is_private() && control.member(&from).is_some();
-        let metrics = Metrics::from_message(message).filter(|_| is_site);
-        if let Some(metrics) = metrics.filter(|_| self.parts.script.is_some()) {
-            return self.note_script_metrics(from, metrics);
+    /// Shares this peer's `metrics` of a state. They enter its own means in the form `pooled`.
+    pub(super) fn report_own(
+        &mut self,
+        state: State,
+        metrics: Metrics,
+        pooled: Metrics,
+        confusion: Option<&[Vec<u64>]>,
+    ) {
+        let me = self.parts.control.key();
+        if state.control.member(&me).is_some() {
+            self.share_metrics(metrics.clone(), confusion);
         }
-        let metrics = metrics.filter(|metrics| metrics.rows as usize <= SAMPLE);
-        let (Some(validating), Some(metrics)) = (&mut self.parts.validating, metrics) else { return };
-        validating.latest.insert(from, metrics);
-        if let Some((_, reports)) =
-            validating.candidate.as_mut().filter(|(state, _)| state.control.height == metrics.height)
-        {
-            reports.insert(from, metrics);
+        self.validating.latest.insert(me, metrics);
+        self.validating.candidates.add(me, pooled, Some(state), self.session.state().control.height);
+    }
+
+    pub(super) fn validation_received(
+        &mut self,
+        from: PeerKey,
+        message: Validation,
+        named: Vec<(String, u32)>,
+    ) {
+        let Some(metrics) = Metrics::from_message(message, named) else { return };
+        let control = &self.session.state().control;
+        let fits = self.parts.charter.manifest.model.is_external()
+            || metrics.rows as usize <= SAMPLE && metrics.loss >= 0.0 && metrics.named.is_empty();
+        if fits && self.pools_metrics() && control.member(&from).is_some() {
+            let me = self.parts.control.key();
+            self.validating.latest.retain(|site, _| *site == me || control.member(site).is_some());
+            self.validating.latest.insert(from, metrics.clone());
+            self.validating.candidates.add(from, metrics, None, control.height);
         }
     }
 
-    /// Judges the measured state by the reports that are here.
-    pub(super) async fn judge(&mut self) {
-        let (control, charter, me) =
-            (&self.session.state().control, &self.parts.charter, self.parts.control.key());
-        let Some(validating) = &mut self.parts.validating else { return };
-        let Some((state, reports)) = validating.candidate.take() else { return };
-        // A model from before the newest site joined has not seen its rows.
-        let newest = state.control.members.iter().map(|member| member.joined).max();
-        let is_best = validating
-            .plateau
-            .offer(&reports, newest.filter(|_| charter.manifest.data.is_private()).unwrap_or(0));
-        let has_decayed = control.scheduled_tokens() >= charter.schedule_tokens(control);
-        let has_converged = charter.features.early_stopping
-            && control.changed_end().is_none()
-            && has_decayed
-            && validating.plateau.is_reached();
-        validating.latest.retain(|site, _| *site == me || control.member(site).is_some());
-        let pooled = Metrics::mean(reports.values())
-            .map(|mean| Event::Validated { sites: reports.len(), metrics: mean.message() });
-        let (latest, writer) = (validating.latest.clone(), self.state_writer());
-        let storing = tokio::task::spawn_blocking(move || {
-            is_best.then(|| writer.keep_best(&state, reports)).transpose()?;
-            validation::LATEST.write(&writer.folder, &latest)
+    /// Judges the states for which no further report is expected.
+    pub(super) async fn judge_ready(&mut self) {
+        if self.validating.candidates.is_waiting(self.session.state().control.height) {
+            self.judge_unless_awaiting(&self.reporting_sites()).await;
+        }
+    }
+
+    /// Judges all states by the reports that are here.
+    pub(super) async fn judge_all(&mut self) {
+        self.judge_unless_awaiting(&[]).await;
+    }
+
+    async fn judge_unless_awaiting(&mut self, sites: &[PeerKey]) {
+        self.validating.candidates.follow(self.session.state());
+        while let Some((height, candidate)) =
+            self.validating.candidates.take(self.session.state(), sites, &self.validating.latest)
+        {
+            self.judge(height, candidate).await;
+        }
+    }
+
+    async fn judge(&mut self, height: Height, Candidate { state, reports }: Candidate) {
+        let control = &self.session.state().control;
+        let is_last = height == control.height && self.has_finished(control);
+        // Otherwise the site that validates most often would decide alone.
+        let is_partial = self.validating.record.latest.iter().any(|(site, last)| {
+            !reports.contains_key(site) && is_present(control, site) && !has_lapsed(last.height, height)
         });
-        if let Ok(Err(error)) = storing.await {
-            tracing::warn!("cannot store the validation metrics or the best state: {error}");
+        let Some(mean) = Metrics::mean(reports.values()).filter(|_| !is_partial || is_last) else { return };
+        let (record, sites) = (&mut self.validating.record, reports.len());
+        if record.heights.last().is_some_and(|last| was_rolled_back(control, *last)) {
+            record.since_best = 0;
         }
-        if let Some(event) = pooled {
-            self.report(event).await;
+        let is_new = record.add_height(height);
+        record.latest.clone_from(&reports);
+        if let Some(state) =
+            state.filter(|state| !is_partial && (is_last || !has_untried_rate(&state.control)))
+        {
+            self.keep_if_best(state, reports, is_new).await;
         }
-        if has_converged && self.ended.is_none() {
+        self.store_validation().await;
+        self.pass_metrics_to_script();
+        self.report(Event::Validated { sites, metrics: mean.message() }).await;
+        if self.ended.is_none() {
+            self.stop_at_convergence();
+            self.stop_without_progress().await;
+        }
+    }
+
+    /// Keeps a state if it is the best so far. One that `is_new` has not been compared before.
+    async fn keep_if_best(&mut self, state: State, reports: Reports, is_new: bool) {
+        // A model from before the newest site joined has not seen its rows.
+        let since = if self.pools_metrics() { self.validating.newest_arrival(&state.control) } else { 0 };
+        let Some(verdict) = self.validating.plateau.offer(&reports, since, is_new) else { return };
+        if let Verdict::Better | Verdict::Displaces = verdict {
+            self.validating.record.since_best = 0;
+            self.keep_best(state, reports, verdict == Verdict::Displaces);
+        } else {
+            self.validating.record.since_best += u32::from(is_new);
+        }
+        // A table's model is small, and after damage the best state is about to be needed.
+        if self.parts.charter.features.validation || verdict == Verdict::Damaged {
+            self.flush_best().await;
+        }
+    }
+
+    pub(super) async fn store_validation(&mut self) {
+        let (latest, record) = (self.validating.latest.clone(), self.validating.record.clone());
+        let folder = self.parts.folder.clone();
+        let storing = move || LATEST.write(&folder, &latest).and_then(|()| RECORD.write(&folder, &record));
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(storing).await {
+            tracing::warn!("cannot store the validation metrics: {error}");
+        }
+    }
+
+    fn stop_at_convergence(&mut self) {
+        let (control, charter) = (&self.session.state().control, &self.parts.charter);
+        if charter.features.early_stopping
+            && control.changed_end().is_none()
+            && control.scheduled_tokens() >= charter.schedule_tokens(control)
+            && self.validating.plateau.is_reached()
+        {
             self.session.declare_convergence(self.now());
+        }
+    }
+
+    /// Ends the session at its owner once the manifest's patience has run out.
+    async fn stop_without_progress(&mut self) {
+        let (control, charter, record) =
+            (&self.session.state().control, &self.parts.charter, &self.validating.record);
+        let (patience, me) = (u32::from(charter.manifest.extensions().patience), self.parts.control.key());
+        if !(1..=record.since_best).contains(&patience)
+            || charter.owner(control) != Some(me)
+            || charter.is_complete(control)
+        {
+            return;
+        }
+        let (is_news, end) = (record.since_best == patience, Change::End(control.counted_tokens.max(1)));
+        let outcome = if self.parts.site.budget().is_some() {
+            "but the session goes on, because this site's privacy budget does not cover stopping it"
+        } else if 2 * record.latest.len() <= self.reporting_sites().len() {
+            "but the session goes on until more than half of its sites validate"
+        } else {
+            self.owner_request(OwnerRequest::Changes(vec![end]));
+            "so the session ends"
+        };
+        if is_news {
+            self.report(Event::Warning(format!(
+                "{patience} validations have found no better state, {outcome}"
+            )))
+            .await;
         }
     }
 }

@@ -257,7 +257,7 @@ impl Node {
         });
         let (prepared, trainer) = loading.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
         let Prepared { charter, manifest, store, sweep, session: make_session, site, shards, .. } = prepared;
-        let Trainer { worker, rows, script, validating } = trainer;
+        let Trainer { worker, rows, script, validator } = trainer;
         let inner = &self.inner;
         let scene = Scene::new(&charter, self.key(), options.caps);
         options.contribute &= scene.slow.is_none();
@@ -332,7 +332,7 @@ impl Node {
             invited: inner.lasting.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
             scene,
             site,
-            validating,
+            validator,
         };
         let (event_sender, events) = mpsc::channel(EVENTS);
         let ((commands, command_receiver), (owner, owner_receiver)) = (mpsc::channel(16), mpsc::channel(16));

@@ -1,6 +1,6 @@
 //! Who trains in a session: the built-in engine, the caller's own, a script in another process, or nobody.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use driftless_compute::Data;
 use driftless_protocol::Hash;
@@ -20,7 +20,6 @@ use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in};
 use crate::privacy::DatasetSize;
-use crate::session::driver::Validating;
 
 /// A session's running trainer.
 #[derive(Default)]
@@ -29,7 +28,7 @@ pub(super) struct Trainer {
     /// The size of the site's dataset. It is `None` if nothing can train yet.
     pub rows: Option<u64>,
     pub script: Option<Arc<ScriptPort>>,
-    pub validating: Option<Validating>,
+    pub validator: Option<Arc<Mutex<Validator>>>,
 }
 
 /// Starts a trainer whose results go to the given channel. It may block.
@@ -122,12 +121,12 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
 fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
     let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
     let (data, files) = dataset(prepared)?;
-    let validating = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
+    let validator = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
         (Data::Rows(table), Some(schema)) => {
             let validator =
                 Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
             let validator = validator.deciding_by(manifest.extensions().class_shares);
-            Some(Validating::new(validator, &prepared.folder))
+            Some(Arc::new(Mutex::new(validator)))
         }
         _ => None,
     };
@@ -154,7 +153,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
     }
     let rows = engine.held_rows();
     prepared.site.set_training_rows(rows);
-    Ok(Trainer { validating, ..started(prepared, engine, Steps::Here, rows, answers)? })
+    Ok(Trainer { validator, ..started(prepared, engine, Steps::Here, rows, answers)? })
 }
 
 fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {

@@ -4,7 +4,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::membership::Noise;
 
 use super::{ParentState, Report};
-use crate::store::validation::scores;
+use crate::store::validation::Metrics;
 
 /// The unit and the epsilon of a declared privacy budget.
 pub(crate) fn noise_parts(noise: Noise) -> (&'static str, f32) {
@@ -69,8 +69,9 @@ impl Report {
                 )
             }
             Report::Validated { height, sites, rows, loss, accuracy, balanced_accuracy, auc } => {
-                let (scores, plural) =
-                    (scores(*accuracy, *balanced_accuracy, *auc), if *sites == 1 { "" } else { "s" });
+                let (accuracy, balanced_accuracy, auc) = (*accuracy, *balanced_accuracy, *auc);
+                let metrics = Metrics { accuracy, balanced_accuracy, auc, ..Metrics::default() };
+                let (scores, plural) = (metrics.scores(*sites), if *sites == 1 { "" } else { "s" });
                 format!(
                     "validation loss at height {height}: {loss:.4}{scores}, on {rows} samples of {sites} site{plural}"
                 )

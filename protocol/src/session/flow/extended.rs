@@ -11,6 +11,9 @@ impl Session {
             ExtendedInput::Message(from, ExtendedMessage::Skip(slot)) => {
                 self.collect.slots.skipped(self.cx.ground(), from, slot)
             }
+            ExtendedInput::Message(from, ExtendedMessage::Changes(requests)) if requests.is_empty() => {
+                self.decide.pending.changes.withdrawn(from)
+            }
             ExtendedInput::Message(from, ExtendedMessage::Changes(requests)) => {
                 // Another sender could have left some of them out.
                 if requests.iter().all(|request| request.by == from) {
@@ -20,6 +23,8 @@ impl Session {
             ExtendedInput::Message(from, ExtendedMessage::TooSlow(peer)) => {
                 self.collect.slow_links.received(&mut self.cx, from, peer)
             }
+            // The driver pools these.
+            ExtendedInput::Message(_, ExtendedMessage::Metrics(..)) => {}
             ExtendedInput::Finished(slot, done) => self.remainder_done(now, slot, done),
             ExtendedInput::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
         }

@@ -99,6 +99,12 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     lines.extend(
         (!buffers.is_empty()).then(|| format!("The updates include these buffers: {}.", buffers.join(", "))),
     );
+    lines.extend((record.gradients > 0).then(|| {
+        format!(
+            "{} of the updates include the mean of this site's gradients, for the drift correction.",
+            record.gradients
+        )
+    }));
     lines.extend(coverage.lines());
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
@@ -116,7 +122,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
         "record": coverage.record, "summaries": coverage.summaries, "not_covered": coverage.not_covered,
         "other_summaries": coverage.other_summaries, "names": record.names, "buffers": buffers,
-        "declarations": record.declarations,
+        "declarations": record.declarations, "gradients": record.gradients,
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
@@ -133,7 +139,7 @@ fn shared_buffers(folder: &SessionFolder, charter: &Charter) -> Result<Vec<Strin
     let Some(file) = manifest.origin.companions().filter(|_| manifest.extensions().statistics > 0) else {
         return Ok(Vec::new());
     };
-    let table = TensorTable::read(&folder.blobs().join(file.root.to_string()), manifest.model.parameters());
+    let table = TensorTable::read(&folder.blobs().join(file.root.to_string()), manifest.own_parameters());
     Ok(table.map_err(CommandError::Failed)?.statistics.into_iter().map(|tensor| tensor.name).collect())
 }
 
@@ -188,10 +194,11 @@ fn details(
 }
 
 fn metrics_line(sent: &Sent<SentMetrics>) -> String {
-    let SentMetrics { model_height, rows, loss, accuracy, balanced_accuracy, auc } = sent.content;
+    let SentMetrics { model_height, rows, loss, accuracy, balanced_accuracy, auc, ref named } = sent.content;
     let loss = loss.map_or("not finite".into(), |loss| format!("{loss:.4}"));
     let narrow = |share: Option<f64>| share.map(|share| share as f32);
-    let scores = scores(narrow(accuracy), narrow(balanced_accuracy), narrow(auc));
+    let mut scores = scores(narrow(accuracy), narrow(balanced_accuracy), narrow(auc));
+    scores.extend(named.iter().map(|(name, value)| format!(", {} {value:.4}", name.escape_debug())));
     let rows = rows.map_or_else(String::new, |rows| format!(", on {rows} rows"));
     format!(
         "  {} at height {}: loss {loss}{scores}{rows}",

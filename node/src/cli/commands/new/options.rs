@@ -225,6 +225,24 @@ pub(crate) struct Options {
     /// The outer Nesterov momentum of streaming-diloco and fedavg.
     #[arg(help_heading = "Training scripts", long, value_name = "MU", requires = "tensors")]
     pub outer_momentum: Option<f32>,
+    /// Do not correct the drift of sites whose data differ. Their updates then include no gradient.
+    #[arg(help_heading = "Training scripts", long, requires = "tensors")]
+    pub no_drift_correction: bool,
+    /// The best state has the highest value of this metric that the scripts report, instead of the lowest loss.
+    #[arg(
+        help_heading = "Training scripts",
+        long,
+        value_name = "METRIC",
+        requires = "tensors",
+        conflicts_with = "minimize"
+    )]
+    pub maximize: Option<String>,
+    /// The best state has the lowest value of this metric.
+    #[arg(help_heading = "Training scripts", long, value_name = "METRIC", requires = "tensors")]
+    pub minimize: Option<String>,
+    /// End the session after this many validations without a better state.
+    #[arg(help_heading = "Training scripts", long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..))]
+    pub patience: Option<u16>,
 }
 
 #[derive(Debug, Clone, Default, Args)]

@@ -126,7 +126,7 @@ impl Options {
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
-            group_size, outer_learning_rate, outer_momentum,
+            group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction,
             table: TableFlags {
                 private: _,
                 label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, map,
@@ -189,6 +189,10 @@ impl Options {
             ("--dataset-size", dataset_size.is_some(), Scope::Script),
             ("--group-size", group_size.is_some(), Scope::Script),
             ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Script),
+            ("--maximize", maximize.is_some(), Scope::Script),
+            ("--minimize", minimize.is_some(), Scope::Script),
+            ("--patience", patience.is_some(), Scope::Script),
+            ("--no-drift-correction", *no_drift_correction, Scope::Script),
             ("--outer-momentum", outer_momentum.is_some(), Scope::Script),
         ]
     }
@@ -207,6 +211,10 @@ impl Options {
                 group_size,
                 outer_learning_rate,
                 outer_momentum,
+                corrects_drift: !self.no_drift_correction && self.method.is_none(),
+                best_metric: self.maximize.clone().or(self.minimize.clone()),
+                maximize: self.maximize.is_some(),
+                patience: self.patience,
             }));
         }
         if let Some(from) = self.from.clone() {

@@ -61,7 +61,7 @@ function summaryFigures({ tokens, stop_at, result, peers, contributors, finished
     Tokens: count(tokens) + (stop_at && !finished ? ` of ${count(stop_at)}` : ""),
     "Validation loss": result?.loss.toFixed(3),
     Accuracy: result?.accuracy != null && percent(result.accuracy),
-    AUC: result?.auc?.toFixed(3),
+    [result?.sites > 1 ? "Mean of the sites' AUC" : "AUC"]: result?.auc?.toFixed(3),
     "My part": own.weight ? `${percent(own.weight)} by rows` : `${percent(own.share)} (${count(own.tokens)})`,
     Contributors: finished && `${contributors}`,
   };
