@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from engine_checks import VALIDATION_LAYER
-from long_checks import DICTIONARY, HEART_DISEASE, PYTHON_MANUAL
+from long_checks import DICTIONARY, FASHION_MNIST, HEART_DISEASE, PYTHON_MANUAL
 from needs import ROOT
 
 REMEDIES = {
@@ -29,6 +29,7 @@ REMEDIES = {
     "promtool": "for example: apt-get install prometheus",
     VALIDATION_LAYER: "for example: apt-get install vulkan-validationlayers",
     DICTIONARY: "for example: apt-get install dict-gcide",
+    FASHION_MNIST: "for example: apt-get install dataset-fashion-mnist",
     PYTHON_MANUAL: "for example: apt-get install python3.11-doc",
     HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
 }

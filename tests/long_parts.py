@@ -12,8 +12,9 @@ import real_sessions as sessions
 from builds import RELEASES, released_program
 from engine_checks import VALIDATION_LAYER, build_unit_tests
 from findings import Findings, run
-from long_checks import DICTIONARY, HEART_DISEASE, PYTHON_MANUAL
+from long_checks import DICTIONARY, FASHION_MNIST, HEART_DISEASE, PYTHON_MANUAL
 from needs import ROOT
+from run import MISHAPS
 
 # A part that takes longer on two cores is split into several, which are named GROUP/PART.
 MAX_MINUTES = 15
@@ -58,6 +59,12 @@ def ignored_simulation(about: str, test: str) -> Part:
 def chaos(options: str) -> Part:
     about = "The relative goodput is at least 97%, 91% and 75%, with a failure every 60, 15 and 5 minutes."
     return Part(about, table(f"chaos {options}", r"^ +\d+ +(\d+ min) .* {synchronous}% +{goodput}%$"))
+
+
+def mishaps(about: str, *words: str, minutes: float = 0) -> Part:
+    figures = ["^{clean_seeds} of .* met {mishaps} mishaps", r"^(n\d \w+): {before} and then {after}"]
+    check = partial(run, "", *MISHAPS, *words, "--out=.", figures=figures)
+    return Part(about, check, "root ip tc nft conntrack miniupnpd turnserver /dev/net/tun", checks.install, minutes)
 
 
 # These take under ten seconds, so `./test` runs them and compares their figures with the manual.
@@ -283,6 +290,20 @@ LINK_FIGURES = (
 )
 LIMIT_FIGURES = ("^(.+): {peak} of the cap", "^(.+): {cpu}% of a core, {memory} MB", r"^height \d+: {final_size} MB")
 NODES = {
+    **{
+        f"mishaps/{first}": mishaps(
+            f"Real nodes recover from the random mishaps of 25 seeds from {first} on, and end with one digest.",
+            f"{first}:{first + 25}",
+        )
+        for first in range(1000, 1100, 25)
+    },
+    "mishaps/hour": mishaps(
+        "In an hour of mishaps, no node grows by more than 4 MB of memory, two descriptors or 3 MB of disk space from "
+        "the 35th minute to the 55th.",
+        "1000",
+        "--hour",
+        minutes=65,
+    ),
     "torture": Part(
         "In 50 kills of real processes, the others continue, nothing is decided without a quorum, no certificate is"
         " lost, and no peer signs conflicting statements.",
@@ -356,6 +377,16 @@ SITES = {
         "No table is more than 0.01 below a pooled linear model, and they get half of the way to boosting.",
         checks.sites,
     ),
+    **{
+        f"skew/{name}-{model}": Part(
+            "Scripts whose sites have different classes are within 3 points of mixed rows, and their worst site within "
+            "8. No split is more than a point behind FedAvg.",
+            partial(checks.skew, installed or "python/tests/data", model),
+            installed,
+        )
+        for name, installed in (("mnist", ""), ("fashion", FASHION_MNIST))
+        for model in ("mlp", "cnn")
+    },
     "sites/calibration": Part("Risks with noise are calibrated.", partial(checks.sites, "--private")),
     **{
         f"consortia/{first}": Part(

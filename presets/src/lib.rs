@@ -12,6 +12,8 @@ pub mod presets;
 mod seats;
 #[doc(hidden)]
 pub mod settings;
+#[doc(hidden)]
+pub mod sites;
 pub mod sizing;
 pub mod step_size;
 pub mod tables;

@@ -13,7 +13,7 @@ import torch
 
 from driftless._errors import DriftlessError
 
-VERSION, REVISION = 1, 2
+VERSION, REVISION = 1, 3
 # Windows has none. Its node listens on the loopback interface instead.
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 # With a smaller buffer, the script and its node take turns at copying parameters. The system may grant less.

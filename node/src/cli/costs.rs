@@ -116,7 +116,7 @@ impl Costs {
         let changed = activity.map(|activity| activity.apply_changes(&charter.manifest));
         let (manifest, threads) =
             (changed.as_ref().unwrap_or(&charter.manifest), config.compute.threads as u32);
-        let parameters = manifest.model.parameters();
+        let parameters = manifest.own_parameters();
         let voters = invitation.seats.len().max(1) as u32;
         let others = activity.map_or(0, |activity| activity.members).max(voters);
         let (role, peers) = match config.contribute {

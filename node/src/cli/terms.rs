@@ -132,6 +132,8 @@ struct SessionTerms {
     #[serde(skip)]
     weighs_rows: bool,
     rows_per_update: u64,
+    /// Whether the updates of sites without a privacy budget include their mean gradient.
+    drift_correction: bool,
     /// This site's own differential privacy.
     privacy: Option<Budget>,
 }
@@ -162,6 +164,7 @@ impl SessionTerms {
             has_round_keys: charter.features.round_keys,
             weighs_rows: charter.features.site_weight.is_some_and(|weight| weight != Weight::Equal),
             rows_per_update: rows_per_update(manifest),
+            drift_correction: manifest.gradients().is_some(),
             privacy,
         }
     }
@@ -205,6 +208,13 @@ impl SessionTerms {
             rows.push(("secure aggregation", self.aggregation()));
             rows.push(("differential privacy", self.noise()));
             rows.push(("rows per update", format!("{} or more are planned", self.rows_per_update)));
+        }
+        if self.drift_correction {
+            let what = match self.privacy {
+                Some(_) => "off at this site, whose privacy budget lets no gradient leave",
+                None => "on: each update includes the mean of your gradients over its round",
+            };
+            rows.push(("drift correction", what.into()));
         }
         let lines = rows.into_iter().map(|(name, value)| format!("  {name:20}  {value}"));
         let title = format!("The terms of session {}:", self.name);

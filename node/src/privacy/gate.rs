@@ -31,7 +31,14 @@ pub(crate) struct Gate<E> {
 impl<E: Engine> Gate<E> {
     pub(crate) fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
         let worker = Worker::new(
-            Noised { engine, site: site.clone(), dp_sgd: site.dp_sgd(), protected: false, loss: 0.0 },
+            Noised {
+                engine,
+                site: site.clone(),
+                dp_sgd: site.dp_sgd(),
+                added: charter.manifest.added_values(),
+                protected: false,
+                loss: 0.0,
+            },
             charter,
         )?;
         Ok(Gate { worker, site, measured: None })
@@ -76,11 +83,19 @@ impl<E: Engine> Gate<E> {
             }
             WorkDone::Encoded { slot, bytes } => {
                 let (hash, bytes) = (Some(Hash::of(bytes)), bytes.len() as u64);
-                Some(Logged::Update { stream: slot.stream, ordinal: slot.ordinal, bytes, hash, noise })
+                let gradient = slot.stream == 0 && !noise && !self.worker.engine().added.is_empty();
+                Some(Logged::Update {
+                    stream: slot.stream,
+                    ordinal: slot.ordinal,
+                    bytes,
+                    hash,
+                    noise,
+                    gradient,
+                })
             }
-            WorkDone::Measured { .. } => measuring
-                .filter(|_| measuring != self.measured)
-                .map(|ordinal| Logged::Update { stream: 0, ordinal, bytes: 0, hash: None, noise }),
+            WorkDone::Measured { .. } => measuring.filter(|_| measuring != self.measured).map(|ordinal| {
+                Logged::Update { stream: 0, ordinal, bytes: 0, hash: None, noise, gradient: false }
+            }),
             // Metrics are logged from the message that carries them.
             WorkDone::Evaluated(_) => None,
             // These results stay on this machine.
@@ -109,6 +124,8 @@ struct Noised<E> {
     engine: E,
     site: Arc<Site>,
     dp_sgd: Option<DpSgd>,
+    /// Where the sites' mean gradient lies. A site with a budget leaves that as it is.
+    added: Range<usize>,
     /// Whether the present order produced such an update.
     protected: bool,
     /// The loss of the latest step of DP-SGD that sampled a record.
@@ -127,7 +144,11 @@ impl<E: Engine> Engine for Noised<E> {
             return self.engine.encode(ranges, outer, codec, noise);
         };
         let mut update = difference(&mut self.engine, ranges, outer)?;
+        // A session that admits a budget and has gradients has one fragment, which ends with them.
+        let length = update.len();
+        update.truncate(length - self.added.len());
         terms.protect(&mut update)?;
+        update.resize(length, 0.0);
         self.site.charge()?;
         let mut bytes = Vec::new();
         codec.encode(&update, noise, &mut bytes)?;
@@ -137,6 +158,14 @@ impl<E: Engine> Engine for Noised<E> {
 
     fn tensors(&self) -> Vec<(String, usize, usize)> {
         self.engine.tensors()
+    }
+
+    fn named_tensors(&self) -> Vec<(String, usize, usize)> {
+        self.engine.named_tensors()
+    }
+
+    fn update_refused(&mut self, failure: &EngineFailure) {
+        self.engine.update_refused(failure);
     }
 
     fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
@@ -156,6 +185,10 @@ impl<E: Engine> Engine for Noised<E> {
 
     fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
         self.engine.scale_learning_rates(factor)
+    }
+
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        self.engine.reset_optimizer()
     }
 
     fn learning_rate(&self, progress: f32) -> Option<f32> {

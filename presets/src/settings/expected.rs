@@ -129,7 +129,7 @@ impl ExpectedPeers {
         let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
         // With LoRA the frozen weights take the time.
         let parameters =
-            manifest.model.language().map_or(manifest.model.parameters(), |model| model.family.parameters());
+            manifest.model.language().map_or(manifest.own_parameters(), |model| model.family.parameters());
         let per_step = if manifest.model.is_external() { SCRIPT_TOKENS * tokens } else { tokens };
         let usual_speed = (FLOPS / (6.0 * parameters as f64 * per_step)).min(MAX_STEPS);
         let contributors = self.count();

@@ -2,10 +2,12 @@
 
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Extensions, Manifest};
+use driftless_protocol::method::codec::Codec;
 
 use crate::crowd::takes_mean;
 
-/// Removes the extensions that cannot apply with the manifest's rules, method, aggregation and committee.
+/// Removes the extensions that cannot apply with the manifest's rules, method, aggregation and committee, and sets
+/// `wide_statistics` where it applies.
 pub fn derive_extensions(manifest: &mut Manifest) {
     let (features, mut extensions) = (manifest.features(), manifest.extensions());
     let is_elected = matches!(manifest.committee, Committee::Elected { .. });
@@ -16,6 +18,7 @@ pub fn derive_extensions(manifest: &mut Manifest) {
     extensions.full_work = features.extensions && features.full_work;
     extensions.timed_rounds = features.timed_rounds.filter(|_| extensions.full_work);
     extensions.planned_link = features.planned_link.filter(|_| features.extensions);
+    extensions.wide_statistics = extensions.statistics > 0 && manifest.method.codec() == Some(Codec::Masked);
     extensions.outer_gain &= takes_mean(manifest);
     extensions.forwarding &= manifest.combine.encoding().is_some();
     extensions.fast_voters &= features.extensions && manifest.may_have_fast_voters();

@@ -21,7 +21,7 @@ use crate::crowd::{self, Choice, Crowd, Recipe, Search, Worth};
 use crate::defaults::{clip_for, method_for};
 use crate::presets::Overrides;
 use crate::sizing::Open;
-use crate::{external, seats, tuning};
+use crate::{external, seats, sites, tuning};
 
 /// The compute-optimal length of a run, by the Chinchilla rule.
 const TOKENS_PER_PARAMETER: u64 = 20;
@@ -131,6 +131,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     draft.rules = draft.rules.max(draft.needed_rules());
     wait_for_sites(&mut draft, requested);
     requested.fit_period_to_length(&mut draft, recipe);
+    sites::shorten_rounds(&mut draft, requested);
     requested.set_momentum_of_sites(&mut draft);
 
     let search = requested.search(draft, recipe);
@@ -222,7 +223,7 @@ impl Requested {
         !is_private && !self.adds_noise && self.has_newest_rules()
     }
 
-    fn has_newest_rules(&self) -> bool {
+    pub(crate) fn has_newest_rules(&self) -> bool {
         self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
     }
 
@@ -250,7 +251,7 @@ impl Requested {
         draft.model.is_of_texts() && (self.peers.count.is_some() || self.peers.has_speed() || links != home)
     }
 
-    fn has_open_period(&self) -> bool {
+    pub(crate) fn has_open_period(&self) -> bool {
         self.open.period && self.overrides.period.is_none()
     }
 

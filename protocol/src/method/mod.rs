@@ -11,6 +11,7 @@ mod capabilities;
 pub(crate) mod chunk_clip;
 pub mod co2;
 pub mod codec;
+pub(crate) mod drift;
 pub mod ef21;
 mod encoded_mean;
 pub mod error_feedback;

@@ -166,7 +166,14 @@ fn the_gate_clips_charges_and_logs_the_updates_of_any_engine() {
     charter.manifest.method.codec().unwrap().decode_into(&bytes, &mut values).unwrap();
     assert!(values.iter().all(|value| value.abs() < 100.0), "the engine's values of 1000 came through");
     let hash = Some(driftless_protocol::Hash::of(&bytes));
-    let update = Logged::Update { stream: 0, ordinal: 7, bytes: bytes.len() as u64, hash, noise: true };
+    let update = Logged::Update {
+        stream: 0,
+        ordinal: 7,
+        bytes: bytes.len() as u64,
+        hash,
+        noise: true,
+        gradient: false,
+    };
     assert_eq!(logged(&folder), [Logged::Begun { complete: true }, update]);
     assert_eq!(release(&folder, 9), 4);
     assert_eq!(logged(&folder).len(), 1 + 5);

@@ -59,6 +59,8 @@ pub(super) struct Gap {
 /// Everything that is known to have left a site.
 #[derive(Debug, Default)]
 pub(super) struct Record {
+    /// The number of updates that include a gradient.
+    pub gradients: u64,
     pub updates: Vec<Update>,
     pub metrics: Vec<Sent<SentMetrics>>,
     pub declarations: Vec<Sent<Declared>>,
@@ -177,7 +179,8 @@ impl Record {
                     recipients.insert(key);
                     self.members.extend(member.then_some(key));
                 }
-                Logged::Update { stream, ordinal, bytes, hash, .. } => {
+                Logged::Update { stream, ordinal, bytes, hash, gradient, .. } => {
+                    self.gradients += u64::from(gradient);
                     let root = hash.filter(|_| !is_masked).map(|hash| hash.to_string()).unwrap_or_default();
                     let at = in_chain.remove(&(stream, ordinal, root.clone())).unwrap_or_else(|| {
                         self.add_update(Update { height, stream, ordinal, bytes, root, ..Update::default() })

@@ -10,7 +10,7 @@ use crate::method::buffers::Buffers;
 use crate::method::codec::Codec;
 use crate::method::threads::Threads;
 use crate::method::{
-    Combine, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, full_weights, outer_gain,
+    Combine, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, drift, full_weights, outer_gain,
 };
 
 impl CandidateJob {
@@ -102,8 +102,9 @@ impl CandidateJob {
         let encoding = self.charter.encoding_of(aggregation.slot.stream, aggregation.any_update());
         let (has_gain, has_full_weights) =
             (self.charter.features.outer_gain, self.charter.features.full_weights);
+        let gradients = manifest.gradients();
         if contributions.is_empty()
-            || chunks.is_none() && encoding.is_none() && !has_gain && !has_full_weights
+            || chunks.is_none() && gradients.is_none() && encoding.is_none() && !has_gain && !has_full_weights
         {
             let found = method.outer_step_on(threads, arrays, contributions, rules)?;
             if matches!(rules.combine, Combine::Mean | Combine::FedHyper(_)) && self.charter.features.recovery
@@ -116,9 +117,14 @@ impl CandidateJob {
             Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = self.buffers.take(values);
-                let found = match has_full_weights {
-                    true => full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?,
-                    false => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
+                let found = match gradients {
+                    Some(gradients) => {
+                        drift::mean(threads, rules, gradients, contributions, &arrays[0], &mut mean)?
+                    }
+                    None if has_full_weights => {
+                        full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?
+                    }
+                    None => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
                 };
                 (mean, found)
             }

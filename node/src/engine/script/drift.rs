@@ -1,0 +1,116 @@
+//! A site's part in SCAFFOLD's correction of drift (`docs/research/methods.md`).
+//!
+//! An update carries the mean of the site's gradients over its round. In the next round, the script adds the sites' mean minus
+//! that to each gradient. The corrections of all sites thus cancel, whatever each has sent.
+
+use std::ops::Range;
+
+use driftless_protocol::method::codec::{Codec, CodecError};
+
+/// The least share of its gradient that a site sends. The voters' bound follows the median gradient, which must not vanish.
+const LEAST_SHARE: f64 = 0.25;
+
+/// What a site remembers between rounds. After a restart it trains one round without a correction.
+#[derive(Debug, Default)]
+pub(super) struct Drift {
+    /// The mean gradient of the previous round.
+    previous: Option<Vec<f32>>,
+    /// The gradient in the update that awaits its merge, as the others decode it.
+    sent: Option<Vec<f32>>,
+}
+
+impl Drift {
+    /// Encodes the difference of the `common` gradient and this site's. Without a usable `gradient` that is zero.
+    pub(super) fn encode(
+        &mut self,
+        gradient: Vec<f32>,
+        common: &[f32],
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, CodecError> {
+        let (mut values, mut bytes) = (vec![0.0; common.len()], Vec::new());
+        let is_usable = (dot(&gradient, &gradient) as f32).is_normal();
+        if is_usable {
+            let share = self.previous.as_deref().map_or(1.0, |previous| damping(previous, &gradient));
+            values = common.iter().zip(&gradient).map(|(common, own)| common - share * own).collect();
+            self.previous = Some(gradient);
+        }
+        codec.encode(&values, noise, &mut bytes)?;
+        codec.decode_into(&bytes, &mut values)?;
+        self.sent = is_usable.then(|| subtracted_from(common, values));
+        Ok(bytes)
+    }
+
+    /// The correction for a round that starts with this `common` gradient. It is zero unless this site has a part in that.
+    pub(super) fn correction(&mut self, common: &[f32]) -> Vec<f32> {
+        self.sent.take().map_or_else(|| vec![0.0; common.len()], |sent| subtracted_from(common, sent))
+    }
+
+    /// The round has closed without this site's update.
+    pub(super) fn not_counted(&mut self) {
+        self.sent = None;
+    }
+}
+
+/// The correction assumes that a site's gradient repeats in the next round. In long rounds at high rates it does not, and a full
+/// correction overshoots. So a gradient counts with the root of its cosine with the previous one.
+fn damping(previous: &[f32], gradient: &[f32]) -> f32 {
+    let cosine = dot(previous, gradient) / (dot(previous, previous) * dot(gradient, gradient)).sqrt();
+    cosine.max(0.0).sqrt().max(LEAST_SHARE) as f32
+}
+
+fn dot(one: &[f32], other: &[f32]) -> f64 {
+    one.iter().zip(other).map(|(one, other)| f64::from(*one) * f64::from(*other)).sum()
+}
+
+fn subtracted_from(common: &[f32], mut values: Vec<f32>) -> Vec<f32> {
+    values.iter_mut().zip(common).for_each(|(value, common)| *value = common - *value);
+    values
+}
+
+/// A script's flat parameters lack the `added` values. Yields the pieces of a session's `range` that it has, each as its place in the
+/// script and as its place within the range.
+pub(super) fn pieces(
+    range: &Range<usize>,
+    added: &Range<usize>,
+) -> impl Iterator<Item = (Range<usize>, Range<usize>)> + use<> {
+    let first = range.start;
+    let sides = [(first..range.end.min(added.start), 0), (first.max(added.end)..range.end, added.len())];
+    sides.into_iter().filter(|(side, _)| !side.is_empty()).map(move |(side, skipped)| {
+        (side.start - skipped..side.end - skipped, side.start - first..side.end - first)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The correction after a round from a common gradient of zero to one of zero.
+    fn round(drift: &mut Drift, gradient: [f32; 2], codec: Codec) -> Vec<f32> {
+        drift.encode(gradient.into(), &[0.0; 2], codec, 0).unwrap();
+        drift.correction(&[0.0; 2])
+    }
+
+    #[test]
+    fn a_gradient_counts_as_far_as_it_repeats() {
+        let mut drift = Drift::default();
+        let gradients = [[4.0, 0.0], [8.0, 0.0], [3.0, 4.0], [-3.0, -4.0], [f32::NAN, 1.0]];
+        let expected = [-4.0, -8.0, -3.0 * 0.6_f32.sqrt(), 0.75, 0.0];
+        for (gradient, expected) in gradients.into_iter().zip(expected) {
+            assert!((round(&mut drift, gradient, Codec::F32)[0] - expected).abs() < 1e-6, "{gradient:?}");
+        }
+    }
+
+    #[test]
+    fn a_gradient_that_the_codec_drops_is_not_subtracted() {
+        assert_eq!(round(&mut Drift::default(), [1024.0, 1.0], Codec::E3M0), [-1024.0, 0.0]);
+    }
+
+    #[test]
+    fn a_script_has_the_values_on_both_sides_of_the_gradients() {
+        let of = |range, added| pieces(&range, &added).collect::<Vec<_>>();
+        assert_eq!(of(0..270, 10..266), [(0..10, 0..10), (10..14, 266..270)]);
+        assert_eq!(of(266..270, 10..266), [(10..14, 0..4)]);
+        assert_eq!(of(5..9, 0..0), [(5..9, 0..4)]);
+    }
+}
