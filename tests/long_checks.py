@@ -264,9 +264,7 @@ def sites(*options: str) -> Findings:
 def skew(images: str, model: str) -> Findings:
     install("flwr==1.42.0")
     script, figures = ROOT / "python/benchmarks/skew/run.py", [r"^(\S+ \w+): {accuracy} \({worst}\), {megabytes} MB"]
-    yield from run(
-        "env", f"PYTHONPATH={ROOT}/python", "python3", script, ROOT / images, f"--cells={model}", figures=figures
-    )
+    yield from run("python3", script, ROOT / images, f"--cells={model}", figures=figures)
 
 
 def consortia(seeds: range) -> Findings:

@@ -177,7 +177,7 @@ def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(fold
         ("--method=fedavg", 25, False),
         ("--privacy-budget=8", 25, False),
         ("--outer-momentum=0.5", 25, False),
-        ("--aggregation=median --committee=steward", 25, False),
+        ("--aggregation=radial-directional", 25, False),
     ],
 )
 def test_the_rounds_follow_the_links_and_a_given_setting_stays(tmp_path, flags, period, is_corrected):
