@@ -330,7 +330,7 @@ pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root:
     let longest = charter.lengths.iter().max().copied().unwrap_or(0);
     let longest_blob = |manifest: &Manifest| {
         let piece = manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
-        manifest.method.blob_bytes(longest).max(piece)
+        (manifest.method.blob_bytes(longest) + manifest.wide_bytes()).max(piece)
     };
     let fast = charter.manifest.with_fast_rounds().as_ref().map_or(0, longest_blob);
     let statistics = 4 * charter.manifest.extensions().statistics;

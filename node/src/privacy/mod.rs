@@ -13,10 +13,12 @@
 //! | `log` | `audit.jsonl`: everything that left |
 //! | `sent` | the log's entry for each message that says something about a site |
 //! | `small_counts` | which metrics may leave if they would show a count below ten |
+//! | `advice` | keeps messages from advising the best state where an epsilon would not cover it |
 //! | `site` | the ledger, the requirements and the log while a session runs, and the ten-record rule for updates and metrics |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
+mod advice;
 mod budget;
 mod dp_sgd;
 mod gate;
@@ -35,6 +37,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use advice::OwnNoise;
 pub(crate) use budget::{Budget, DEFAULT_DELTA, Terms, Unit};
 pub(crate) use gate::Gate;
 pub(crate) use ledger::Ledger;

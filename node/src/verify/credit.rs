@@ -49,7 +49,7 @@ pub(crate) fn weights(
 
 /// Visits the blocks after the snapshot `from`, or all that can be followed, each with the control page before it. Returns the
 /// last control page.
-fn walk(
+pub(crate) fn walk(
     folder: &SessionFolder,
     charter: &Charter,
     from: Option<Height>,

@@ -16,7 +16,7 @@ mod replay;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use credit::{credit, credit_and_head, weights};
+pub(crate) use credit::{credit, credit_and_head, walk, weights};
 pub use follow::{Followed, follow};
 pub use parent::FoundedOn;
 

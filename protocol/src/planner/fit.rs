@@ -122,7 +122,8 @@ pub fn misfits(manifest: &Manifest, around: &Circumstances, limits: Limits, plan
     let longest = manifest.deadline.maximum.0 / 1_000_000;
     // The first contribution of a member may be much longer than the next ones.
     let fragments = manifest.layout().fragments.into_iter().map(|fragment| fragment.len as usize);
-    let blob = fragments.map(|values| manifest.method.blob_bytes(values)).max().unwrap_or(0);
+    let blob =
+        fragments.map(|values| manifest.method.blob_bytes(values)).max().unwrap_or(0) + manifest.wide_bytes();
     // With an encoded mean, a contributor sends a copy to each voter and passes on one result.
     let drawn = if manifest.combine.encoding().is_some() { around.peers.voters + 1 } else { plan.drawn };
     let bytes = ((f64::from(drawn.saturating_sub(1)) * blob as f64 + super::result_bytes(manifest))

@@ -62,7 +62,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     let method = &manifest.method;
     let n = manifest.model.parameters();
     let fragment = manifest.layout().fragments.iter().map(|fragment| fragment.len).max().unwrap_or(0);
-    let blob = method.blob_bytes(fragment as usize);
+    let blob = method.blob_bytes(fragment as usize) + manifest.wide_bytes();
     let arrays = manifest.arrays() as u64;
     let times = |count: u64, bytes: u64| count.saturating_mul(bytes);
     // Of the next state only the fragment of the slot is new. It is computed on plain copies, with the mean.

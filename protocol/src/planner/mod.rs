@@ -260,7 +260,8 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
     let steps = steps(manifest, around.steps_per_second);
     let lengths: Vec<usize> =
         manifest.layout().fragments.iter().map(|fragment| fragment.len as usize).collect();
-    let blobs: Vec<u64> = lengths.iter().map(|values| manifest.method.usual_bytes(*values)).collect();
+    let blobs: Vec<u64> =
+        lengths.iter().map(|values| manifest.method.usual_bytes(*values) + manifest.wide_bytes()).collect();
     let selected = contributors.min(u32::from(manifest.max_contributors));
     let mean = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64;
 
@@ -319,7 +320,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
         let disk = disk::disk(manifest, around, role, slots, &pace, selected, &blobs);
         Needs { bytes, memory, disk }
     });
-    Plan { parameters: manifest.model.parameters(), steps, blobs, drawn: selected, roles, pace, slots }
+    Plan { parameters: manifest.own_parameters(), steps, blobs, drawn: selected, roles, pace, slots }
 }
 
 /// Whether the voters will find their links fast enough to forward the updates and to serve the results.

@@ -107,6 +107,15 @@ fn risks_are_calibrated_with_noise_and_with_balance() {
     north.run(&format!("export ward --out {}", north.file("model"))).done();
     let card = std::fs::read_to_string(north.file("model/README.md")).unwrap();
     assert!(card.contains("trained with noise") && card.contains("8 per record"), "{card}");
+    assert!(card.contains("2 of 2 sites") && card.contains("with delta 1e-5** for each row"), "{card}");
+    assert!(
+        !card.contains(", mean ") && !card.contains("Pooled") && !card.contains("does not hold"),
+        "{card}"
+    );
+    north.run(&format!("export ward --best --out {}", north.file("model"))).done();
+    assert!(
+        std::fs::read_to_string(north.file("model/README.md")).unwrap().contains("epsilon does not hold")
+    );
 
     let pooled = Site::with(&risks(0..6000));
     assert_eq!(pooled.create("--balance --stop-at 60000 --tokens 60000").0.wait(), Some(0));

@@ -168,4 +168,6 @@ fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_upda
     let counts: Vec<Vec<u64>> = serde_json::from_value(model["held_out"]["confusion"].clone()).unwrap();
     assert!(counts.iter().flatten().all(|rows| !(1..10).contains(rows)), "{counts:?}");
     assert_eq!(read("model/README.md").contains("recall"), !counts.is_empty());
+    // Only one site has sent metrics, and one has sent no update.
+    assert!(model["pooled"].is_null() && read("model/README.md").contains("| Sites | 2 |"), "{model}");
 }

@@ -57,6 +57,34 @@ fn training_stops_by_itself_and_begins_again_for_a_late_site() {
 }
 
 #[test]
+fn the_model_card_counts_all_sites_and_pools_the_metrics_that_they_have_sent() {
+    let [north, south, small] =
+        [0..300, 300..800, 800..840].map(|patients| Site::with(&labs(patients, 1, false)));
+    north.train_with(&[&south, &small], "--secure-aggregation --stop-at 2000", "");
+    north.run(&format!("export ward --out {}", north.file("model"))).done();
+    let read = |name: &str| std::fs::read_to_string(north.file(name)).unwrap();
+    let (card, model) =
+        (read("model/README.md"), serde_json::from_str::<Value>(&read("model/model.json")).unwrap());
+    let [first, second, few] = [&north, &south, &small].map(|site| {
+        let found = site.last_line(&format!("eval ward --height {}", model["pooled"]["height"]));
+        let counts: Vec<Vec<f64>> = serde_json::from_value(found["quality"]["confusion"].clone()).unwrap();
+        (counts.concat().iter().sum::<f64>(), counts[0][0] + counts[1][1])
+    });
+    // The small site validates on fewer than ten rows, and the others may round their accuracy.
+    let rows = first.0 + second.0;
+    assert!(few.0 < 10.0 && model["pooled"]["rows"].as_f64() == Some(rows), "{model}");
+    assert!(
+        (model["pooled"]["accuracy"].as_f64().unwrap() - (first.1 + second.1) / rows).abs() < 0.0051,
+        "{model}"
+    );
+    let facts = format!(
+        "| Sites | 3 |\n| Training rows of all sites | {} |\n| Secure aggregation | yes |",
+        840.0 - rows - few.0
+    );
+    assert!(card.contains(&facts) && card.contains("AUC, as the mean of 2 sites"), "{card}");
+}
+
+#[test]
 fn a_private_session_without_an_end_waits_for_a_second_site() {
     let ward = Site::new();
     let (mut creator, _) = ward.create("");

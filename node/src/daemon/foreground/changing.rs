@@ -21,16 +21,12 @@ const WAIT: Duration = Duration::from_secs(20);
 /// Checks all changes of the peer `me`, submits them, and returns one answer for each.
 pub(super) async fn change(running: SessionControl, me: PeerKey, question: Question) -> Answer {
     let Question { changes, yes: is_confirmed, interactive, .. } = question;
-    // The command has read its height from the disk, which may be ahead of the roster.
-    if let Some(rollback) = changes.iter().find_map(|change| change.rollback()) {
-        running
-            .reaches(WAIT / 4, |roster| {
-                roster.head.iter().any(|(_, control)| control.height >= rollback.asked_at)
-            })
-            .await;
-    }
+    // The session may be restarting, and a rollback has its height from the disk, which may be ahead of the roster.
+    let height = changes.iter().find_map(|change| change.rollback()).map_or(0, |rollback| rollback.asked_at);
+    running.reaches(WAIT / 4, |roster| roster.head.iter().any(|(_, control)| control.height >= height)).await;
     let (charter, control) = running.roster().head.clone().ok_or("the session is still starting")?;
-    check(&charter, &control, me, &changes, is_confirmed)?;
+    let pending = running.roster().pending.clone();
+    check(&charter, &control, me, &changes, &pending, is_confirmed)?;
     let doubt = |change: &Change| doubt(&charter, &control, *change).filter(|_| !is_confirmed);
     let doubts: Vec<String> = changes.iter().filter_map(doubt).collect();
     if interactive && !doubts.is_empty() {
@@ -42,21 +38,16 @@ pub(super) async fn change(running: SessionControl, me: PeerKey, question: Quest
         }
     }
     running.request(OwnerRequest::Changes(changes.clone())).await?;
-    let height_of = |roster: &Roster, change: &Change| -> Option<Height> {
-        roster
-            .changes()
-            .iter()
-            .skip(control.changes().len())
-            .find(|(_, made)| made == change)
-            .map(|(height, _)| *height)
-    };
-    running.reaches(WAIT, |roster| changes.iter().all(|change| height_of(roster, change).is_some())).await;
+    let is_settled =
+        |roster: &Roster| changes.iter().all(|change| height_of(roster, &control, *change).is_some());
+    running.reaches(WAIT, is_settled).await;
     let roster = running.roster();
     let answer = |change: &Change| {
-        let height = height_of(&roster, change);
+        let height = height_of(&roster, &control, *change);
         if height.is_none() && !roster.pending.contains(change) {
             return Err(format!(
-                "the session has not accepted this change: {change}. `driftless status` shows why"
+                "not in effect: {change}. Either a later command has replaced this change, or the session has not \
+                 accepted it and `driftless status` shows why"
             ));
         }
         let mut object = json!(change);
@@ -68,11 +59,30 @@ pub(super) async fn change(running: SessionControl, me: PeerKey, question: Quest
     changes.iter().map(answer).collect()
 }
 
+/// The height after which `change` holds, if it does. It was asked for in the state `before`.
+fn height_of(roster: &Roster, before: &ControlPage, change: Change) -> Option<Height> {
+    let (charter, control) = roster.head.as_ref()?;
+    let since = || roster.changes().iter().skip(before.changes().len());
+    if let Some((height, _)) = since().find(|(_, made)| *made == change) {
+        return Some(*height);
+    }
+    // A withdrawal needs no block, and a rollback that follows a replaced one is signed anew.
+    let latest = since().rfind(|(_, made)| made.has_setting_of(change));
+    let holds = change.is_in_effect(charter, control) && !is_pending(&roster.pending, change);
+    holds.then(|| latest.map_or(before.height, |(height, _)| *height))
+}
+
+/// Whether any value is pending for the setting of `change`.
+fn is_pending(pending: &[Change], change: Change) -> bool {
+    pending.iter().any(|other| other.has_setting_of(change))
+}
+
 fn check(
     charter: &Charter,
     control: &ControlPage,
     me: PeerKey,
     changes: &[Change],
+    pending: &[Change],
     is_confirmed: bool,
 ) -> Result<(), String> {
     let rollback = changes.iter().find_map(|change| change.rollback());
@@ -86,7 +96,9 @@ fn check(
     let counted = rollback
         .filter(|_| charter.rewinds_schedule(control))
         .map_or(control.counted_tokens, |rollback| rollback.tokens);
-    for change in changes {
+    // Asking for the present value withdraws a pending one.
+    let withdraws = |change: Change| is_pending(pending, change) && change.is_in_effect(charter, control);
+    for change in changes.iter().filter(|change| !withdraws(**change)) {
         check_change(charter, control, me, *change)
             .map_err(|reason| format!("nothing was changed: {reason}"))?;
         if matches!(change, Change::End(end) if *end <= counted) && !is_confirmed {
@@ -110,7 +122,8 @@ fn doubt(charter: &Charter, control: &ControlPage, change: Change) -> Option<Str
             if rate > 3 * present.max(original) {
                 return Some(format!(
                     "that is {percent:.0}% of the present learning rate, which can ruin the model (half is written as 50%). \
-                     `driftless change --rollback best` would undo it"
+                     `driftless change --rollback {}` would undo it",
+                    if charter.manifest.data.is_private() { "HEIGHT" } else { "best" }
                 ));
             }
             (rate < present.min(original) / 100).then(|| format!("that is {percent:.3}% of the present learning rate, at which the model hardly learns"))

@@ -9,6 +9,7 @@ use super::Foreground;
 use super::hosted::Hosted;
 use super::trend::TREND;
 use crate::daemon::standing::Standing;
+use crate::privacy::OwnNoise;
 use crate::session::left_out::LeftOut;
 use crate::session::wait::dependence;
 use crate::store::states;
@@ -42,6 +43,10 @@ impl Hosted {
         self.summary.result.map(|result| result.loss)
     }
 
+    fn own_noise(&self) -> OwnNoise {
+        OwnNoise::of(&self.folder, &self.manifest)
+    }
+
     /// Follows rollbacks, adds a measurement, and stores the result. Returns a new warning.
     pub(super) fn update_trend(&mut self, loss: Option<f64>) -> Option<String> {
         let rollbacks = self
@@ -54,7 +59,9 @@ impl Hosted {
             .filter_map(|(_, change)| change.rollback())
             .count();
         self.trend.follow(rollbacks);
-        let warning = loss.and_then(|loss| self.trend.add(loss, self.manifest.features().early_stopping));
+        let noise = self.own_noise();
+        let warning =
+            loss.and_then(|loss| self.trend.add(loss, self.manifest.features().early_stopping, noise));
         if let Err(error) = TREND.write(&self.folder, &self.trend) {
             tracing::debug!(%error, "cannot store the trend of the validation loss");
         }
@@ -83,7 +90,9 @@ impl Hosted {
         });
         let texts = status
             .into_iter()
-            .flat_map(|status| [status.disk, status.status.halted, status.warning, self.trend.warning()])
+            .flat_map(|status| {
+                [status.disk, status.status.halted, status.warning, self.trend.warning(self.own_noise())]
+            })
             .flatten();
         let failure =
             self.outcome.iter().filter_map(|outcome| outcome.as_ref().err()).map(ToString::to_string);
@@ -138,7 +147,7 @@ impl Foreground {
             "bytes_received": status.bytes_received,
             "disk_use": status.disk_use,
             "warning": status.warning,
-            "validation_warning": hosted.trend.warning(),
+            "validation_warning": hosted.trend.warning(hosted.own_noise()),
             "sites_warning": LeftOut::warning(&left_out).filter(|text| status.warning.as_ref() != Some(text)),
             "left_out": left_out,
             "owner": hosted.owner(),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::privacy::OwnNoise;
 use crate::store::notes::Note;
 use crate::store::validation::{SPIKE_REMEDY, is_spike};
 
@@ -40,7 +41,7 @@ impl Trend {
 
     /// Adds a measurement. Returns the warning if it is new. It then stands until the loss improves. A session that `stops_early` by
     /// itself is only warned of a jump.
-    pub(super) fn add(&mut self, loss: f64, stops_early: bool) -> Option<String> {
+    pub(super) fn add(&mut self, loss: f64, stops_early: bool, noise: OwnNoise) -> Option<String> {
         // JSON has only finite numbers.
         let loss = loss.min(f32::MAX.into());
         let has_jumped = is_spike(self.latest, loss);
@@ -61,17 +62,20 @@ impl Trend {
             None if self.measurements - at >= STALL.0.max(at) => Trouble::Stalls,
             _ => return None,
         };
-        (self.trouble.replace(trouble) != Some(trouble)).then(|| self.warning())?
+        (self.trouble.replace(trouble) != Some(trouble)).then(|| self.warning(noise))?
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
+    /// The standing warning. Noise makes the loss wander, so a site with a budget is only warned of a jump.
+    pub(super) fn warning(&self, noise: OwnNoise) -> Option<String> {
         let ((best, at), latest) = (self.best?, self.latest);
         let what = match self.trouble? {
             Trouble::Jumps => {
                 return Some(format!(
-                    "the validation loss has jumped from {best:.3} to {latest:.3}. {SPIKE_REMEDY}"
+                    "the validation loss has jumped from {best:.3} to {latest:.3}. {}",
+                    noise.advise(SPIKE_REMEDY)
                 ));
             }
+            _ if noise == OwnNoise::Budget => return None,
             Trouble::Rises => format!(
                 "has risen from {best:.3} to {latest:.3}, so the model may be overfitting or diverging"
             ),
@@ -79,10 +83,9 @@ impl Trend {
                 format!("has not improved on {best:.3} in {} measurements", self.measurements - at)
             }
         };
-        Some(format!(
-            "the validation loss {what}. The session's owner can lower --learning-rate or move --end with `driftless change`, \
-             and has the best model with `driftless export --best`"
-        ))
+        let advice = "The session's owner can lower --learning-rate or move --end with `driftless change`, and has the best model \
+                      with `driftless export --best`";
+        Some(format!("the validation loss {what}. {}", noise.advise(advice)))
     }
 }
 
@@ -93,7 +96,11 @@ mod tests {
     /// The positions of the losses that cause a warning.
     fn warned(losses: impl IntoIterator<Item = f64>) -> Vec<usize> {
         let mut trend = Trend::default();
-        losses.into_iter().enumerate().filter_map(|(at, loss)| trend.add(loss, false).map(|_| at)).collect()
+        losses
+            .into_iter()
+            .enumerate()
+            .filter_map(|(at, loss)| trend.add(loss, false, OwnNoise::Absent).map(|_| at))
+            .collect()
     }
 
     #[test]
@@ -105,11 +112,25 @@ mod tests {
     fn the_first_jump_is_reported_and_stands_until_a_rollback() {
         assert_eq!(warned([3.0, 2.43, 29.5, 20.0, 40.0, 9.0, 2.45, f64::NAN]), [2, 7]);
         let mut trend = Trend::default();
-        let warning = trend.add(2.43, true).or(trend.add(f64::INFINITY, true)).unwrap();
+        let warning = trend
+            .add(2.43, true, OwnNoise::Absent)
+            .or(trend.add(f64::INFINITY, true, OwnNoise::Absent))
+            .unwrap();
         let mut stored: Trend = serde_json::from_str(&serde_json::to_string(&trend).unwrap()).unwrap();
-        assert!(stored.warning().unwrap().starts_with(&warning[..48]));
+        assert!(stored.warning(OwnNoise::Absent).unwrap().starts_with(&warning[..48]));
         stored.follow(1);
-        assert_eq!((stored.warning(), stored.add(5.0, false)), (None, None));
+        assert_eq!(
+            (stored.warning(OwnNoise::Absent), stored.add(5.0, false, OwnNoise::Absent)),
+            (None, None)
+        );
+    }
+
+    #[test]
+    fn a_site_with_a_budget_is_only_warned_of_a_jump_and_not_sent_to_the_best_state() {
+        let mut trend = Trend::default();
+        let [earlier @ .., jump] =
+            [2.0, 2.2, 2.2, 2.2, 9.0].map(|loss| trend.add(loss, false, OwnNoise::Budget));
+        assert!(earlier.iter().all(Option::is_none) && !jump.unwrap().contains("best"));
     }
 
     #[test]

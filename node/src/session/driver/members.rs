@@ -77,7 +77,7 @@ impl Members {
         .flatten();
         let lengths = charter.lengths.iter();
         let lengths = lengths.flat_map(|values| codecs.clone().map(|codec| codec.encoded_len(*values)));
-        let lengths = lengths.collect();
+        let lengths = lengths.map(|bytes| bytes + charter.manifest.wide_bytes()).collect();
         let contributors = usize::from(charter.manifest.max_contributors);
         let selected = selected(state, head, contributors);
         let inner = Inner { known: known(state), voters: voters(state), selected, ..Inner::default() };

@@ -6,6 +6,7 @@ use driftless_protocol::session::event::{Event, Waiting};
 use driftless_protocol::session::{Hold, Obstacle};
 
 use super::Driver;
+use crate::privacy::OwnNoise;
 use crate::session::wait::{Matter, Wait};
 
 impl Driver {
@@ -46,6 +47,10 @@ impl Driver {
         }
     }
 
+    pub(super) fn own_noise(&self) -> OwnNoise {
+        OwnNoise::new(self.parts.site.budget().is_some(), &self.parts.charter.manifest)
+    }
+
     /// Replaces the reason for a wait if the site itself holds back its updates.
     pub(super) fn explain_hold(&self, wait: Wait) -> Wait {
         let (matter, what, advice) = match self
@@ -62,6 +67,11 @@ impl Driver {
                 Matter::Stopped,
                 format!("this site sends no updates, because {key} takes part and is not in --expect-sites"),
                 "ask the creator to remove that key, or stop this program and `driftless join` again with a list that has it",
+            ),
+            Some(Hold::Converged) if self.own_noise() != OwnNoise::Absent => (
+                Matter::Converged,
+                "the validation loss has stopped improving, so training has finished".into(),
+                "this peer stays online for sites that join later; `driftless resume` trains on, and `driftless stop` ends it",
             ),
             Some(Hold::Converged) => (
                 Matter::Converged,

@@ -133,7 +133,7 @@ impl Manifest {
         self.check_origin()?;
         let largest = self.layout().fragments.iter().map(|fragment| fragment.len).max().unwrap_or(0);
         let values = usize::try_from(largest).unwrap_or(usize::MAX);
-        let blob = self.method.blob_bytes(values);
+        let blob = self.method.blob_bytes(values).saturating_add(self.wide_bytes());
         need(
             blob <= limits::BLOB,
             "the size of a fragment's blob",

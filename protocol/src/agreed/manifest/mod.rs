@@ -22,11 +22,13 @@
 
 mod check;
 mod data;
+mod drift;
 mod encoding;
 mod extensions;
 mod external;
 mod fast_rounds;
 mod features;
+mod masked;
 mod origin;
 mod planned_link;
 mod preset;

@@ -20,7 +20,7 @@ use crate::method::codec::Codec;
 use crate::method::norm::decoded_norm;
 use crate::method::one_byte::{Audit, Log, OneByte};
 use crate::method::threads::Threads;
-use crate::method::{Contribution, Ef21, Method, MethodError, ef21, masking};
+use crate::method::{Contribution, Ef21, Method, MethodError, ef21};
 
 /// The expensive half of a transition, which the session's driver runs.
 #[derive(Debug, Clone)]
@@ -285,7 +285,7 @@ impl CandidateJob {
                 Ok(())
             }
             Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),
-            method if charter.is_masked() => sum(aggregation, &contributions, arrays, method),
+            _ if charter.is_masked() => sum(aggregation, &contributions, arrays, &charter),
             method => {
                 let codec =
                     method.averaged_codec().expect("every other method with slots averages differences");
@@ -403,16 +403,15 @@ fn sum(
     aggregation: &Aggregation,
     contributions: &[Contribution],
     arrays: &mut [Vec<f32>],
-    method: &Method,
+    charter: &Charter,
 ) -> Result<(), (usize, MethodError)> {
-    let mut mean = vec![0.0; arrays[0].len()];
+    let format = charter.manifest.fixed_point();
     for (index, contribution) in contributions.iter().enumerate() {
-        Codec::Masked.check(&contribution.bytes, mean.len()).map_err(|error| (index, error.into()))?;
+        Codec::Masked.check(&contribution.bytes, format.words()).map_err(|error| (index, error.into()))?;
     }
     let blobs = contributions.iter().map(|contribution| &contribution.bytes[..]);
     let weight = contributions.iter().map(|contribution| contribution.tokens).sum();
-    masking::mean(blobs, &aggregation.masks, weight, &mut mean);
-    method.step(arrays, Some(&mean));
+    charter.manifest.method.step(arrays, Some(&format.mean(blobs, &aggregation.masks, weight)));
     Ok(())
 }
 

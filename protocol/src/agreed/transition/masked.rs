@@ -15,16 +15,18 @@ use crate::agreed::charter::Charter;
 use crate::agreed::manifest::Weight;
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
-use crate::method::masking::{self, FEWEST, MOST, Mask, Masked, Sealed};
-
-/// The largest weight that keeps a sum within 64 bits.
-const HEAVIEST: u64 = 1 << 24;
+use crate::method::masking::{self, FEWEST, MAX_SITE_WEIGHT, MOST, Mask, Masked, Sealed};
 
 /// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
 /// afterwards.
 pub fn weight(charter: &Charter, work: &Work) -> u64 {
+    wanted_weight(charter, work).clamp(1, MAX_SITE_WEIGHT)
+}
+
+/// The weight of a contribution if sums had no limit.
+pub(crate) fn wanted_weight(charter: &Charter, work: &Work) -> u64 {
     match charter.features.site_weight {
-        Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)).clamp(1, HEAVIEST),
+        Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)),
         _ => 1,
     }
 }

@@ -1,7 +1,7 @@
 //! The fixed-point codec of secure aggregation: integers, so that masks cancel exactly in a sum.
 //!
 //! - Contract: rounded to the nearest multiple of 2^-24, and clamped to 1024; NaN and infinities are
-//!   refused.
+//!   refused. A session refuses larger values before they get here (`masking/fixed_point.rs`).
 //! - Size: 8 bytes per value, little-endian, in two's complement: sums wrap around, and so do masks.
 //! - Source: fixed-point encodings of secure aggregation (`masking`).
 
@@ -10,7 +10,8 @@ use super::{BLOCK, CodecError};
 pub(super) const BLOCK_BYTES: usize = 8 * BLOCK;
 /// The fixed-point scale. Ten values of 1024, each with a weight of 2^24, stay below 2^63.
 const STEPS: f64 = (1 << 24) as f64;
-const LARGEST: f32 = 1024.0;
+/// The largest magnitude.
+pub(crate) const MAX_MASKED: f32 = 1024.0;
 
 pub(super) fn encoded_len(values: usize) -> u64 {
     8 * values as u64
@@ -20,7 +21,7 @@ pub(super) fn encode(values: &[f32], out: &mut Vec<u8>) -> Result<(), CodecError
     if let Some(index) = values.iter().position(|value| !value.is_finite()) {
         return Err(CodecError::ValueNotFinite { index });
     }
-    let lane = |value: &f32| (f64::from(value.clamp(-LARGEST, LARGEST)) * STEPS).round() as i64;
+    let lane = |value: &f32| (f64::from(value.clamp(-MAX_MASKED, MAX_MASKED)) * STEPS).round() as i64;
     out.extend(values.iter().flat_map(|value| lane(value).to_le_bytes()));
     Ok(())
 }

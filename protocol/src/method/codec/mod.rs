@@ -39,7 +39,7 @@ mod uniform;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use masked::mean as masked_mean;
+pub(crate) use masked::{MAX_MASKED, mean as masked_mean};
 pub use random::RandK;
 pub(crate) use sections::Section;
 pub use sparse::TopK;
@@ -180,6 +180,12 @@ impl Codec {
             // Every bit pattern is valid.
             Codec::Masked => Ok(()),
         }
+    }
+
+    /// The magnitude at which a codec with f16 values saturates.
+    pub(crate) fn ceiling(&self) -> Option<f32> {
+        matches!(self, Codec::Statistical | Codec::TopK(TopK { statistical: true, .. }))
+            .then(|| half::f16::MAX.to_f32())
     }
 
     /// Whether the codec drops values and so needs error feedback.

@@ -16,6 +16,7 @@
 //! Under rules 6 the sites use keys that exist for one round only ([`Round::with_round_keys`]). Under
 //! rules 5 they use their identity keys, and a simple majority of shares recovers a seed.
 
+mod fixed_point;
 mod keys;
 #[allow(unreachable_pub)]
 mod sharing;
@@ -24,11 +25,11 @@ mod tests;
 
 use bincode::{Decode, Encode};
 
-use super::codec;
 use crate::basics::identity::{Hash, PeerKey, Signer};
 use crate::basics::slot::Slot;
 use crate::basics::wire;
 
+pub(crate) use fixed_point::{FixedPoint, MAX_SITE_WEIGHT, OutOfRange};
 #[doc(hidden)]
 pub use keys::Keyring;
 #[doc(hidden)]
@@ -223,16 +224,20 @@ pub(crate) fn recover_with(
 
 /// The weighted mean of masked contributions whose weights add up to `weight`.
 pub fn mean<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], weight: u64, out: &mut [f32]) {
-    let mut sum = vec![0; 8 * out.len()];
+    let format = FixedPoint { weights: out.len(), gradients: 0, statistics: 0 };
+    out.copy_from_slice(&format.mean(blobs, masks, weight));
+}
+
+/// The sum of masked contributions of this many `words`, without the masks that remain in it.
+fn unmasked_sum<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], words: usize) -> Vec<u8> {
+    let mut sum = vec![0; 8 * words];
     for blob in blobs {
         for (sum, lane) in sum.as_chunks_mut::<8>().0.iter_mut().zip(blob.as_chunks::<8>().0) {
             *sum = u64::from_le_bytes(*sum).wrapping_add(u64::from_le_bytes(*lane)).to_le_bytes();
         }
     }
     masks.iter().for_each(|mask| add_noise(&mut sum, &mask.seed, !mask.is_added));
-    for (out, sum) in out.iter_mut().zip(sum.as_chunks::<8>().0) {
-        *out = codec::masked_mean(i64::from_le_bytes(*sum), weight);
-    }
+    sum
 }
 
 /// The positions of the seeds whose masks remain in the sum: the self mask, and those shared with sites outside the sum.

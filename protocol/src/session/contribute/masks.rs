@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use crate::agreed::block::{Block, Closing, Payload, Roster, RoundKey, Slot, Unmasking, Work};
-use crate::agreed::transition::masked::{check_roster, fewest, summed, weight};
+use crate::agreed::transition::masked::{check_roster, fewest, summed, wanted_weight, weight};
 use crate::basics::identity::{Domain, Hash, PeerKey, Signer};
 use crate::basics::time::{Span, Time};
 use crate::basics::wire;
-use crate::method::masking::{Keyring, MOST, Round, Sealed, Secret, derive, threshold};
+use crate::method::masking::{Keyring, MAX_SITE_WEIGHT, MOST, Round, Sealed, Secret, derive, threshold};
 use crate::session::context::Context;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
@@ -92,13 +92,24 @@ impl Masks {
         false
     }
 
-    /// Tells the user about a round that was abandoned.
+    /// Tells the user about a round that was abandoned, or in which a weight was capped.
     pub(crate) fn applied(&mut self, cx: &mut Context, block: &Block) {
         match block.closings().next().filter(|_| cx.charter.is_masked()) {
             Some(closing) if closing.counted.is_empty() => {
                 let text =
                     "a round of secure aggregation counted nothing, because too few sites completed it";
                 self.warn_once(cx, text.into());
+            }
+            Some(closing)
+                if closing
+                    .counted
+                    .iter()
+                    .any(|counted| wanted_weight(&cx.charter, &counted.work) > MAX_SITE_WEIGHT) =>
+            {
+                let text = format!(
+                    "a site has more than {MAX_SITE_WEIGHT} rows, and secure aggregation weights it by that number"
+                );
+                self.warn_once(cx, text);
             }
             Some(_) => self.warned = None,
             None => {}
@@ -174,7 +185,8 @@ impl Masks {
     /// Masks an update that was encoded for the open slot. Returns `None` if it must not be sent.
     pub(crate) fn mask(&self, cx: &Context, work: &Work, bytes: &mut [u8]) -> Option<Box<Sealed>> {
         let sites = self.partners(cx)?;
-        self.keyring(cx)?.mask(&sites, weight(&cx.charter, work), bytes).map(Box::new)
+        cx.charter.manifest.fixed_point().multiply(bytes, weight(&cx.charter, work));
+        self.keyring(cx)?.mask(&sites, 1, bytes).map(Box::new)
     }
 
     /// The message for the voters, if one is due.

@@ -64,7 +64,8 @@ impl Own {
     fn new(now: Time, charter: &Charter, announcement: Announcement, stage: Stage) -> Own {
         let manifest = &charter.manifest;
         let usual_length =
-            manifest.method.usual_bytes(charter.lengths[usize::from(announcement.slot.stream)]);
+            manifest.method.usual_bytes(charter.lengths[usize::from(announcement.slot.stream)])
+                + manifest.wide_bytes();
         let bytes = announcement.payload.bytes().saturating_mul(COPIES as u64);
         let longest =
             Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)) + FINDING + LONGEST_WAIT;

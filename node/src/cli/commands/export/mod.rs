@@ -1,7 +1,11 @@
 //! `driftless export`: writes the latest model as a Hugging Face folder, or as ONNX for tabular models.
 
+mod coefficients;
 mod external;
 mod model_card;
+mod pooled;
+mod privacy;
+mod sites;
 mod table;
 
 use std::io::ErrorKind;
@@ -78,7 +82,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         return Err(CommandError::Usage(what.into()));
     }
     if shape.text().is_none() && offline.charter.manifest.data.schema().is_some() {
-        return table::run(&offline, &options.out, options.credits, output);
+        return table::run(&offline, options, output);
     }
     if shape.text().is_none() {
         return Err(no_text(&shape, "exported because the session has no table schema"));
@@ -105,7 +109,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         Some(_) => "adapter_config.json and adapter_model.safetensors, which PEFT can load",
         None => "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load",
     };
-    model_card::write(&options.out, folder.staging(), &offline, options.credits)?;
+    model_card::write(folder.staging(), &offline, options)?;
     let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());
     folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(&options.out))?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());

@@ -5,15 +5,16 @@ use std::path::Path;
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Change;
+use driftless_protocol::agreed::manifest::Held;
 use driftless_protocol::session::credit::Total;
 
+use super::sites::Sites;
+use super::{Options, privacy};
 use crate::daemon::summary::{Summary, Validation};
 use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
-use crate::privacy::Ledger;
 use crate::session::left_out::LeftOut;
-use crate::terminal::report::noise_parts;
 use crate::verify;
 
 /// The file name under which model hubs show the card.
@@ -21,51 +22,52 @@ pub(super) const CARD: &str = "README.md";
 /// A model card without this line was written by hand and is not overwritten.
 const MARK: &str = "<!-- `driftless export` writes this file anew as long as this line is in it. -->";
 
-/// The title and first paragraph; `data` describes the dataset.
-pub(super) fn opening(offline: &Offline, data: &str) -> String {
-    let control = &offline.state.control;
-    format!(
-        "# {}\n\nTrained with Driftless by {} on {data}: {} \
-         tokens, state `{}` at height {} of session `{}`.\n{}{}",
-        plain(&offline.charter.manifest.name),
-        match contributors(offline).len().max(1) {
-            1 => "one peer".to_owned(),
-            peers => format!("{peers} peers"),
-        },
-        control.counted_tokens,
+/// The title, the table of facts and any section on differential privacy. `facts` are the table's rows about the model.
+pub(super) fn opening(offline: &Offline, options: &Options, facts: &str) -> Result<String, CommandError> {
+    let (manifest, control) = (&offline.charter.manifest, &offline.state.control);
+    // The chain of a large session is long, and has nothing more to say about a shared dataset.
+    let sites = if manifest.data.is_private() { Sites::read(offline)? } else { Sites::present(control) };
+    let (data, unit) =
+        if manifest.data.schema().is_some() { ("table", "rows") } else { ("dataset", "samples") };
+    let (origin, sizes) = match manifest.data.held() {
+        Held::ByAll { samples_per_epoch, .. } => {
+            let peers = match contributors(offline).len() {
+                0 | 1 => "one peer".to_owned(),
+                peers => format!("{peers} peers"),
+            };
+            (format!("by {peers} on a shared {data}"), format!("| Training {unit} | {samples_per_epoch} |\n"))
+        }
+        Held::ByEach { .. } => {
+            let rows = sites.rows().unwrap_or_else(|| "not disclosed".into());
+            let masked = if offline.charter.is_masked() { "yes" } else { "no" };
+            let sizes = format!(
+                "| Sites | {} |\n| Training {unit} of all sites | {rows} |\n| Secure aggregation | {masked} |\n",
+                sites.count()
+            );
+            (format!("on a private {data} at each site"), sizes)
+        }
+    };
+    let parent = manifest.origin.parent().map_or(String::new(), |parent| {
+        format!(
+            " It continues session `{}`, whose data and privacy this card does not describe.",
+            parent.session
+        )
+    });
+    Ok(format!(
+        "# {}\n\nTrained with Driftless {origin}: state `{}` at height {} of session `{}`.{parent}\n{}\n| | |\n|---|---|\n{facts}{sizes}{}",
+        plain(&manifest.name),
         offline.state.digest(),
         control.height,
         offline.charter.session,
-        noise(offline),
         left_out(offline).map_or(String::new(), |text| format!("\n**Warning:** {}.\n", plain(&text))),
-    )
+        privacy::section(offline, &sites, options.earlier.best),
+    ))
 }
 
 /// A warning that names the sites which were left out.
 fn left_out(offline: &Offline) -> Option<String> {
     let credit = verify::credit(&offline.folder, &offline.charter).unwrap_or_default();
     LeftOut::warning(&LeftOut::all(&offline.charter, &offline.state.control, &credit))
-}
-
-/// A paragraph on the differential privacy that members have declared, and that this site has used.
-fn noise(offline: &Offline) -> String {
-    let control = &offline.state.control;
-    let declared =
-        control.members.iter().filter_map(|member| control.declaration(&member.key)?.noise).map(noise_parts);
-    let declared: Vec<String> = declared.map(|(unit, epsilon)| format!("{epsilon} per {unit}")).collect();
-    let who = match declared.len() {
-        0 if matches!(Ledger::open(&offline.folder), Ok(None)) => return String::new(),
-        0 => "the exporting site".into(),
-        sites => format!(
-            "{sites} of its {} present members (epsilon {})",
-            control.members.len(),
-            declared.join(", ")
-        ),
-    };
-    format!(
-        "\nIt was trained with noise for differential privacy by {who}. That weakens its predictions and can shift them, so check \
-         them on your own data. A site that added no noise has no such protection.\n"
-    )
 }
 
 /// Everybody with counted tokens, also in a parent session, those with the most tokens first.
@@ -87,26 +89,17 @@ pub(super) fn credits(offline: &Offline) -> String {
 }
 
 /// Writes the model card of a language model, unless a hand-written one exists.
-pub(super) fn write(
-    out: &Path,
-    staging: &Path,
-    offline: &Offline,
-    has_credits: bool,
-) -> Result<(), CommandError> {
-    let path = out.join(CARD);
+pub(super) fn write(staging: &Path, offline: &Offline, options: &Options) -> Result<(), CommandError> {
+    let path = options.out.join(CARD);
     if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
         return Ok(());
     }
-    let credits = if has_credits { credits(offline) } else { String::new() };
-    std::fs::write(staging.join(CARD), card(offline)? + &credits).map_err(files::failed(&path))
+    let credits = if options.credits { credits(offline) } else { String::new() };
+    std::fs::write(staging.join(CARD), card(offline, options)? + &credits).map_err(files::failed(&path))
 }
 
-fn card(offline: &Offline) -> Result<String, CommandError> {
+fn card(offline: &Offline, options: &Options) -> Result<String, CommandError> {
     let manifest = &offline.charter.manifest;
-    let data = match manifest.data.is_private() {
-        true => "a private dataset at each site",
-        false => "a shared dataset",
-    };
     let beginning = match manifest.origin.pages() {
         _ if manifest.origin.base().is_some() => "a pretrained model, fine-tuned with LoRA",
         [] => "random parameters",
@@ -131,16 +124,17 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
         format!("| Validation loss | {loss:.4} nats per token, at height {height} |\n")
     });
     let training = &manifest.training;
-    Ok(format!(
-        "---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{}\n| | \
-         |\n|---|---|\n| Certificate | {certificate} |\n| Initialized from | {beginning} |\n| Parameters | \
-         {} |\n| Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n{loss}",
-        opening(offline, data),
+    let facts = format!(
+        "| Certificate | {certificate} |\n| Initialized from | {beginning} |\n| Parameters | {} |\n| Counted tokens | {} |\n\
+         | Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n{loss}",
         manifest.model.parameters(),
+        control.counted_tokens,
         learning_rates(offline),
         training.batch,
         manifest.model.context(),
-    ))
+    );
+    let opening = opening(offline, options, &facts)?;
+    Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{opening}"))
 }
 
 /// The manifest's peak learning rate, and the owner's changes of it.
@@ -155,8 +149,17 @@ fn learning_rates(offline: &Offline) -> String {
     std::iter::once(first.to_string()).chain(later).collect()
 }
 
+/// A number with this many significant digits, or with all digits of its integer part.
+pub(super) fn significant(value: f64, digits: usize) -> String {
+    match value.abs().log10().floor() {
+        _ if value == 0.0 => "0".into(),
+        exponent @ -4.0..=6.0 => format!("{value:.*}", (digits as f64 - 1.0 - exponent).max(0.0) as usize),
+        _ => format!("{value:.*e}", digits - 1),
+    }
+}
+
 /// Escapes text for Markdown.
-fn plain(text: &str) -> String {
+pub(super) fn plain(text: &str) -> String {
     let escaped = |sign: char| sign.is_ascii_punctuation().then_some('\\').into_iter().chain([sign]);
     text.chars().flat_map(escaped).collect()
 }

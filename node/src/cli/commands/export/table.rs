@@ -1,15 +1,17 @@
 //! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
-use std::path::Path;
-
 use driftless_compute::Data;
 use driftless_output::OutputFolder;
-use driftless_tables::{MIN_RECORDS, Reading, onnx_as, output_name};
+use driftless_protocol::agreed::manifest::Schema;
+use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx_as, output_name};
 use safetensors::tensor::{Dtype, TensorView};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
+use super::pooled::Pooled;
+use super::{Options, coefficients};
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
+use crate::creation::source::schema::NOISY;
 use crate::creation::tables;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
@@ -32,14 +34,9 @@ pub(super) fn is_exported(name: &str) -> bool {
 }
 
 /// Writes the folder.
-pub(super) fn run(
-    offline: &Offline,
-    out: &Path,
-    has_credits: bool,
-    output: Output,
-) -> Result<(), CommandError> {
+pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, None, output)?;
-    let schema = predictor.schema().clone();
+    let (out, schema, layers) = (&options.out, predictor.schema().clone(), predictor.layers());
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
     // The training data may not be available on this machine.
@@ -70,15 +67,30 @@ pub(super) fn run(
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
     let dialect = Reading::of(&offline.charter.manifest, None).dialect;
     let reading = Reading { dialect, ..TableSettings::read(&offline.folder)?.reading() };
-    put(MODEL, &onnx_as(&schema, &reading, &predictor.layers(), class_shares.as_deref(), &about))?;
+    put(MODEL, &onnx_as(&schema, &reading, &layers, class_shares.as_deref(), &about))?;
     put(WEIGHTS, &weights(offline)?)?;
+    let (pooled, equations) = (Pooled::read(offline), coefficients::equations(&schema, &layers));
     let terms = json!({
         "session": session, "height": height, "digest": digest,
         "model": offline.charter.manifest.model, "schema": schema, "held_out": quality, "class_shares": class_shares,
+        "pooled": pooled, "coefficients": equations,
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
-    let credits = if has_credits { model_card::credits(offline) } else { String::new() };
-    put(CARD, (card(offline, lines) + &credits).as_bytes())?;
+    let facts = format!(
+        "| Model | {} |\n| Parameters | {} |\n",
+        model_type(&schema, &layers),
+        offline.charter.manifest.model.parameters()
+    );
+    let sections = [
+        Some(model_card::opening(offline, options, &facts)?),
+        Some(columns(&schema)),
+        pooled.map(|pooled| pooled.section(height, &schema.label.name, &schema.label.holds)),
+        lines.map(|lines| own_metrics(offline, &lines)),
+        equations.map(|equations| coefficients::section(&schema, &equations)),
+        Some(usage(offline, &schema)),
+        options.credits.then(|| model_card::credits(offline)),
+    ];
+    put(CARD, sections.into_iter().flatten().collect::<String>().as_bytes())?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
@@ -132,19 +144,41 @@ fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
     safetensors::serialize(views, None).map_err(failed)
 }
 
-/// The model card.
-fn card(offline: &Offline, metrics: Option<Vec<String>>) -> String {
-    let manifest = &offline.charter.manifest;
-    let schema = manifest.data.schema();
-    let rows = if manifest.data.is_private() { "a private table at each site" } else { "a shared table" };
-    let columns = schema.map(tables::lines).unwrap_or_default().join("\n");
-    let opening = model_card::opening(offline, rows);
-    let mut text = format!("{opening}\n## Columns\n\n```\n{columns}\n```\n");
-    if let Some(lines) = metrics {
-        let lines = lines.join("\n");
-        text.push_str(&format!("\n## Metrics on one site's validation set\n\n```\n{lines}\n```\n"));
+fn model_type(schema: &Schema, layers: &[Layer]) -> String {
+    let task = if schema.outputs() == 1 { "regression" } else { "classification" };
+    match (layers, schema.outputs()) {
+        ([_], 1) => "linear regression".into(),
+        ([_], 2) => "logistic regression".into(),
+        ([_], _) => "multinomial logistic regression".into(),
+        ([Layer::Dense { bias, .. }, ..], _) => {
+            format!(
+                "multilayer perceptron for {task}, with {} x {} hidden ReLU units",
+                layers.len() / 2,
+                bias.len()
+            )
+        }
+        _ => format!("convolutional network for {task}"),
     }
-    if schema.is_some_and(|schema| schema.balanced && schema.outputs() > 1) {
+}
+
+/// The manifest does not say where a schema's numbers are from, so they are never called means.
+fn columns(schema: &Schema) -> String {
+    format!(
+        "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale, and limited to ±{LIMIT}. These \
+         constants do not describe the cohort: they may be rounded, from one site, set by hand, or quantiles with noise.\n",
+        tables::lines_with(schema, NOISY).join("\n")
+    )
+}
+
+fn own_metrics(offline: &Offline, lines: &[String]) -> String {
+    let whose = if offline.charter.manifest.data.is_private() { "the exporting site's" } else { "the" };
+    format!("\n## Metrics on {whose} validation set\n\n```\n{}\n```\n", lines.join("\n"))
+}
+
+/// How to run the model and to read its outputs.
+fn usage(offline: &Offline, schema: &Schema) -> String {
+    let (manifest, mut text) = (&offline.charter.manifest, "\n## Use\n".to_owned());
+    if schema.balanced && schema.outputs() > 1 {
         text.push_str(&format!("\n**Warning:** {OVERSAMPLED}.\n"));
     }
     if let Some(shares) = manifest.extensions().class_shares {
@@ -152,11 +186,11 @@ fn card(offline: &Offline, metrics: Option<Vec<String>>) -> String {
             "\nThe predicted class is the one whose probability is highest relative to its frequency, which is {shares:?}.\n"
         ));
     }
-    let [class, probabilities, value] = ["class", "probabilities", "value"]
-        .map(|name| schema.map_or(name.into(), |schema| output_name(schema, name)));
+    let [class, probabilities, value] =
+        ["class", "probabilities", "value"].map(|name| output_name(schema, name));
     let percentages = if manifest.features().normalized_cells { " 25% is 0.25." } else { "" };
     text.push_str(&format!(
-        "\n## Use\n\n`model.onnx` has one input per input column, of shape (rows, 1). Numbers and dates (days \
+        "\n`model.onnx` has one input per input column, of shape (rows, 1). Numbers and dates (days \
          since 1970) are float32, with NaN for a missing value.{percentages} Categories are strings in any letter case, and empty if missing. The \
          outputs are `{class}` and `{probabilities}` for classification, or `{value}` for regression.\n\nThe model reflects \
          only its training data. Its predictions are not medical advice.\n",

@@ -12,6 +12,14 @@ use crate::method::streaming_diloco;
 pub trait Engine {
     /// Name, offset and length of every tensor in the flat buffer.
     fn tensors(&self) -> Vec<(String, usize, usize)>;
+    /// The tensors as error messages name them, without any gradients. An external model has only one in [`Engine::tensors`].
+    #[doc(hidden)]
+    fn named_tensors(&self) -> Vec<(String, usize, usize)> {
+        self.tensors()
+    }
+    /// An update that this engine encoded cannot be represented, so training stops. An engine in another process passes that on.
+    #[doc(hidden)]
+    fn update_refused(&mut self, _failure: &EngineFailure) {}
     /// One inner step per entry of `progress` (share of the token budget, 0 to 1, which decides
     /// the learning rate). Returns the loss of each step in nats per token. After an error the
     /// parameters are those of the last good step.
@@ -24,6 +32,11 @@ pub trait Engine {
     /// If it fails, the peer warns and trains on.
     fn scale_learning_rates(&mut self, _factor: f32) -> Result<(), EngineFailure> {
         Err(EngineFailure::Other("this engine cannot scale its learning rate".into()))
+    }
+    /// Replaces the inner optimizer's state by a fresh one, before the next step. The parameters stay. It is called after a rollback
+    /// and after a damaged update. The default does nothing, which suits an optimizer without state.
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        Ok(())
     }
     /// The mean loss of the samples at the current parameters, using forward passes only.
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure>;

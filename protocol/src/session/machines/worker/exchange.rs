@@ -10,7 +10,7 @@ use crate::agreed::charter::Charter;
 use crate::agreed::state::Array;
 use crate::method::Residual;
 use crate::method::buffers::Buffers;
-use crate::method::codec::Codec;
+use crate::method::codec::{Codec, CodecError};
 
 /// The senders of a session whose fragments have these lengths.
 pub(super) fn senders(charter: &Charter, lengths: impl Iterator<Item = usize>) -> Vec<Lender<Sender>> {
@@ -55,9 +55,13 @@ impl<E: Engine> Worker<E> {
         let mut theta = sender.buffers.take(outer.len());
         self.engine.read_fragment(&self.ranges[fragment], &mut theta)?;
         let steps = std::mem::take(&mut self.unsent_steps[fragment]);
+        let range_check = self.range_check.clone();
         let finish = move || {
-            let bytes = sender.encode(theta, &outer, codec, noise)?;
-            sender.check(codec, &bytes, &outer, steps).map(|()| WorkDone::Encoded { slot, bytes })
+            let bytes = sender
+                .encode(theta, &outer, codec, noise)
+                .map_err(|error| range_check.explain(fragment, error))?;
+            sender.check(codec, &bytes, &outer, steps)?;
+            range_check.check(fragment, codec, &bytes).map(|()| WorkDone::Encoded { slot, bytes })
         };
         Ok(Remainder { slot: Some(slot), finish: Box::new(finish) })
     }
@@ -65,11 +69,10 @@ impl<E: Engine> Worker<E> {
     /// Encodes a fragment's difference on this thread. Without a residual the engine does that, since it may add noise.
     pub(super) fn encode(&mut self, slot: Slot, outer: Array, noise: u64) -> Result<WorkDone, EngineFailure> {
         let (fragment, codec) = (usize::from(slot.stream), self.codec_for(noise)?);
-        let ranges = &self.ranges[fragment];
         if self.statistics == Some(fragment) {
             return Ok(WorkDone::Encoded {
                 slot,
-                bytes: self.engine.encode(ranges, outer.to_vec(), Codec::F32, noise)?,
+                bytes: self.encode_in_engine(fragment, &outer, Codec::F32, noise)?,
             });
         }
         if self.method.feedback().is_some() {
@@ -77,11 +80,53 @@ impl<E: Engine> Worker<E> {
         }
         let mut sender = self.senders[fragment].lend();
         if sender.keeps_steps {
-            sender.keep_theta(read(&mut self.engine, ranges)?);
+            sender.keep_theta(read(&mut self.engine, &self.ranges[fragment])?);
         }
-        let bytes = self.engine.encode(ranges, outer.to_vec(), codec, noise)?;
-        sender.check(codec, &bytes, &outer, std::mem::take(&mut self.unsent_steps[fragment]))?;
+        // The range of a masked update is checked on exact values, after any noise.
+        let codec = if self.masked.is_some() { Codec::F32 } else { codec };
+        let bytes = self.encode_in_engine(fragment, &outer, codec, noise)?;
+        let steps = std::mem::take(&mut self.unsent_steps[fragment]);
+        let can_be_cut =
+            codec == Codec::F32 || codec.is_dense() && self.weights.is_multiple_of(codec.chunk_values());
+        match can_be_cut && self.weights < outer.len() {
+            // Gradients and running statistics may leap, and their units would hide a damaged weight.
+            true => {
+                let weights = Array::new(&outer.to_vec()[..self.weights]);
+                sender.check(codec, &bytes[..codec.encoded_len(self.weights) as usize], &weights, steps)?;
+            }
+            false => sender.check(codec, &bytes, &outer, steps)?,
+        }
+        self.range_check
+            .check(fragment, codec, &bytes)
+            .inspect_err(|failure| self.engine.update_refused(failure))?;
+        let Some(format) = self.masked else { return Ok(WorkDone::Encoded { slot, bytes }) };
+        let mut update = vec![0.0; outer.len()];
+        codec.decode_into(&bytes, &mut update)?;
+        drop(bytes);
+        let bytes = self
+            .range_check
+            .encode_masked(format, &update)
+            .inspect_err(|failure| self.engine.update_refused(failure))?;
         Ok(WorkDone::Encoded { slot, bytes })
+    }
+
+    /// The engine's encoding of a fragment's difference. If a parameter is not finite, the failure names its tensor.
+    fn encode_in_engine(
+        &mut self,
+        fragment: usize,
+        outer: &Array,
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, EngineFailure> {
+        let encoded = self.engine.encode(&self.ranges[fragment], outer.to_vec(), codec, noise);
+        if let Err(EngineFailure::NotFinite(_)) = encoded
+            && let Some(index) = self.read(fragment)?.iter().position(|value| !value.is_finite())
+        {
+            let failure = self.range_check.explain(fragment, CodecError::ValueNotFinite { index });
+            self.engine.update_refused(&failure);
+            return Err(failure);
+        }
+        encoded
     }
 
     pub(super) fn merge(

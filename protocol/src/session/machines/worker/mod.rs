@@ -10,6 +10,7 @@ mod exchange;
 #[allow(unreachable_pub)]
 mod gradients;
 mod lending;
+mod range_check;
 mod self_check;
 mod sender;
 mod speculation;
@@ -20,16 +21,19 @@ mod work;
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
 use crate::agreed::state::Array;
 use crate::method::codec::Codec;
+use crate::method::masking::FixedPoint;
 use crate::method::{Method, Residual};
 use crate::model::layout::LayoutError;
 use engine::{read, write};
 use gradients::Gradients;
 use lending::Lender;
+use range_check::RangeCheck;
 use sender::Sender;
 use speculation::Speculation;
 use steps::Steps;
@@ -51,6 +55,11 @@ pub struct Worker<E> {
     ranges: Vec<Vec<Range<usize>>>,
     /// The fragment of running statistics, which is sent exactly.
     statistics: Option<usize>,
+    /// The number of values before any gradients and statistics.
+    weights: usize,
+    /// The format of updates, under secure aggregation.
+    masked: Option<FixedPoint>,
+    range_check: Arc<RangeCheck>,
     /// By fragment, the state of its exchanges, and the steps since its last update.
     senders: Vec<Lender<Sender>>,
     unsent_steps: Vec<u64>,
@@ -97,12 +106,15 @@ impl<E: Engine> Worker<E> {
         let steps = Steps::of(&charter.manifest, ranges.len());
         let lengths = ranges.iter().map(|ranges| ranges.iter().map(Range::len).sum());
         Ok(Worker {
+            weights: charter.manifest.weights() as usize,
+            masked: charter.is_masked().then(|| charter.manifest.fixed_point()),
+            range_check: Arc::new(RangeCheck::new(&charter.manifest, engine.named_tensors(), ranges.clone())),
             engine,
             method: charter.manifest.method.clone(),
             fast_codec: charter.features.fast_rounds.map(|fast| fast.update),
             senders: exchange::senders(charter, lengths),
             unsent_steps: vec![0; ranges.len()],
-            overlaps: charter.manifest.trains_during_exchanges(),
+            overlaps: charter.manifest.trains_during_exchanges() && !charter.is_masked(),
             looks_ahead: charter.manifest.lookahead().is_some(),
             ranges,
             statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
@@ -186,21 +198,10 @@ impl<E: Engine> Worker<E> {
                 Ok(WorkDone::Applied)
             }
             Work::PutBack { slot } => self.put_back(slot),
-            Work::Reset { outer, forget } => {
-                for (sender, length) in self.senders.iter().zip(self.lengths()) {
-                    // The residual offsets a lookahead, which theta now loses.
-                    match forget || self.looks_ahead {
-                        true => sender.lend().set_residual(|| Residual::new(length)),
-                        false => sender.lend().not_counted(),
-                    }
-                }
-                self.begin_speculation(&outer);
-                if let Some(steps) = &mut self.steps {
-                    outer.iter().enumerate().for_each(|(at, outer)| steps.begin(at, &outer.to_vec()));
-                }
-                self.gradients.iter_mut().for_each(|gradients| gradients.drop_work(forget));
-                self.write_all(&outer)
+            Work::Reset { outer, .. } if outer.is_empty() => {
+                self.engine.reset_optimizer().map(|()| WorkDone::Applied)
             }
+            Work::Reset { outer, forget } => self.reset(&outer, forget),
             Work::Measure { opening, step, member, lists, samples } => {
                 self.apply_lists(&opening, &lists)?;
                 self.measure(&opening, step, member, &samples)
@@ -220,6 +221,28 @@ impl<E: Engine> Worker<E> {
             }
             Work::Restore(bytes) => self.restore(&bytes),
         }
+    }
+
+    fn reset(&mut self, outer: &[Array], forget: bool) -> Result<WorkDone, EngineFailure> {
+        let mut is_damaged = false;
+        for (sender, length) in self.senders.iter().zip(self.lengths()) {
+            let mut sender = sender.lend();
+            is_damaged |= sender.check.as_mut().is_some_and(|check| std::mem::take(&mut check.has_dropped));
+            // The residual offsets a lookahead, which theta now loses.
+            match forget || self.looks_ahead {
+                true => sender.set_residual(|| Residual::new(length)),
+                false => sender.not_counted(),
+            }
+        }
+        if is_damaged {
+            self.engine.reset_optimizer()?;
+        }
+        self.begin_speculation(outer);
+        if let Some(steps) = &mut self.steps {
+            outer.iter().enumerate().for_each(|(at, outer)| steps.begin(at, &outer.to_vec()));
+        }
+        self.gradients.iter_mut().for_each(|gradients| gradients.drop_work(forget));
+        self.write_all(outer)
     }
 
     fn lengths(&self) -> impl Iterator<Item = usize> {
@@ -311,5 +334,5 @@ impl<E: Engine> Worker<E> {
 #[cfg(test)]
 mod tests;
 
-pub(crate) use work::FAST_SLOT;
+pub(crate) use work::{FAST_SLOT, RESET_OPTIMIZER};
 pub use work::{Work, WorkDone};

@@ -492,3 +492,24 @@ fn a_lookahead_moves_theta_and_is_no_part_of_the_next_update() {
     peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 1.5 });
     assert_eq!(peer.theta(), [-2.0; 2], "without an outer step, nothing is left of it");
 }
+
+#[test]
+fn an_update_beyond_the_range_of_its_codec_fails_with_the_tensors_name() {
+    for (codec, fits, too_large) in
+        [(Codec::Masked, 1024.0, 1025.0), (Codec::Statistical, 6e4, 7e4), (Codec::F32, 1e18, f32::INFINITY)]
+    {
+        let fedavg =
+            Manifest::preset("gpt:tiny").unwrap().with_method(crate::method::MethodName::FedAvg).method;
+        let mut manifest = Manifest { rules: 6, clip: None, max_contributors: 3, ..charter(fedavg).manifest };
+        manifest.method.set_codec(codec);
+        let mut peer = Peer::in_session(&Charter::new(manifest).unwrap());
+        let (name, start, _) = peer.worker.engine.0[3].clone();
+        let mut encode = |value| {
+            peer.worker.engine.1[start] = value;
+            peer.worker.encode(Slot { stream: 0, ordinal: 0 }, peer.outer.clone(), 0)
+        };
+        assert!(encode(fits).is_ok(), "{codec}");
+        let failure = encode(too_large).unwrap_err().to_string();
+        assert!(failure.starts_with(&format!("the update of \"{name}\"")), "{failure}");
+    }
+}

@@ -1,0 +1,22 @@
+//! The format and the size of a session's masked updates.
+
+use super::Manifest;
+use crate::method::masking::FixedPoint;
+
+impl Manifest {
+    /// The format of updates under secure aggregation, which has one fragment.
+    pub(crate) fn fixed_point(&self) -> FixedPoint {
+        let (extensions, all) = (self.extensions(), self.model.parameters() as usize);
+        if !extensions.wide_statistics && extensions.drift_correction.is_none() {
+            return FixedPoint { weights: all, gradients: 0, statistics: 0 };
+        }
+        let (weights, statistics) = (self.weights() as usize, extensions.statistics as usize);
+        FixedPoint { weights, gradients: all.saturating_sub(weights).saturating_sub(statistics), statistics }
+    }
+
+    /// The bytes that masked gradients and statistics add to an update, beyond the codec's length.
+    #[doc(hidden)]
+    pub fn wide_bytes(&self) -> u64 {
+        if self.is_masked() { self.fixed_point().wide_bytes() } else { 0 }
+    }
+}
