@@ -1,4 +1,4 @@
-"""Learning rates that follow the session: its owner's factor, a late joiner's warm-up, and a script's scheduler."""
+"""Learning rates that follow the session: its owner's factor, a fresh optimizer's warm-up, and a script's scheduler."""
 
 import copy
 import warnings
@@ -18,7 +18,7 @@ _JITTER = 0.02
 class RateScale:
     """Scales the learning rate only while the optimizer takes a step, so that schedulers do not notice.
 
-    `factor` is set by the session's owner. A fresh optimizer that joins a running session also needs a warm-up, since
+    `factor` is set by the session's owner. A fresh optimizer in a running session also needs a warm-up, since
     the schedule has none left.
     """
 
@@ -27,6 +27,9 @@ class RateScale:
         self._steps = 0 if warms_up else WARM_UP_STEPS
         self._rates: list[tuple[dict[str, Any], Any]] = []
         self._hooks = optimizer.register_step_pre_hook(self._scale), optimizer.register_step_post_hook(self._restore)
+
+    def warm_up(self) -> None:
+        self._steps = 0
 
     def remove(self) -> None:
         for hook in self._hooks:

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SessionFolder, StoreError, plain};
 
-/// The owner's commands that no block has completed yet.
+/// The changes that the owner wants. Earlier releases wrote a list for each command, and the last value of each setting holds.
 pub(crate) const PENDING_CHANGES: Note<Vec<Vec<Change>>> = Note::named("pending-changes.json");
 pub(crate) const CLIPPED: Note<BTreeMap<PeerKey, Clipped>> = Note::named("clipped.json");
 

@@ -55,10 +55,11 @@ impl Session {
         &mut self.follow.credit
     }
 
-    /// The changes of each command that no block has completed yet. The driver asks for them again after a restart.
+    /// The changes that this peer's user wants, as one list. Some may be in effect already. The driver asks for them again after a
+    /// restart.
     #[doc(hidden)]
     pub fn pending_changes(&self) -> impl Iterator<Item = &Vec<Change>> {
-        self.decide.pending.changes.own.iter()
+        std::iter::once(&self.decide.pending.changes.wanted).filter(|wanted| !wanted.is_empty())
     }
 
     /// Charges a copy of the state to the daily budget of writes, if that allows one now.

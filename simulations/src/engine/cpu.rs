@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use driftless_compute::{
     Batch, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions,
@@ -14,6 +15,9 @@ use driftless_shapes::{LearningRates, optimizer_of, shape_of, trained_shape_of};
 use super::task::{PeerTask, Weights};
 use crate::random::Random;
 
+/// The warm-up of a fresh optimizer, as in the node.
+const WARM_UP_STEPS: u32 = 20;
+
 /// A trainer with the session's learning-rate schedule.
 #[derive(Debug)]
 pub struct CpuEngine {
@@ -25,6 +29,8 @@ pub struct CpuEngine {
     shard: Option<Shard>,
     /// The dataset to validate on, if the trainer's has no validation set.
     validation: Option<Data>,
+    /// The frozen base model of LoRA.
+    base: Option<Arc<Vec<f32>>>,
 }
 
 /// A peer's own samples, which it shuffles before each pass.
@@ -96,6 +102,7 @@ impl CpuEngine {
         });
         if let Weights::Frozen(base) = &part.task.weights {
             engine.trainer.engine_mut().set_base(base.clone());
+            engine.base = Some(base.clone());
         }
         Ok(engine)
     }
@@ -112,7 +119,7 @@ impl CpuEngine {
             ComputeEngine::new(trained_shape_of(&charter.manifest.model), options).map_err(failure)?;
         let trainer = Trainer::new(engine, data).map_err(other)?;
         let schedule = LearningRates::of(&charter.manifest);
-        Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None })
+        Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None, base: None })
     }
 
     fn positions(&mut self, samples: &Samples, steps: usize) -> Vec<u64> {
@@ -168,6 +175,17 @@ impl Engine for CpuEngine {
 
     fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
         self.schedule.scale(factor);
+        Ok(())
+    }
+
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        let old = self.trainer.engine();
+        let mut new: AnyEngine =
+            ComputeEngine::new(old.trained().clone(), *old.options()).map_err(failure)?.into();
+        self.base.iter().for_each(|base| new.set_base(base.clone()));
+        new.write(0..old.parameter_count(), self.parameters());
+        new.set_ramp(WARM_UP_STEPS);
+        self.trainer.set_engine(new);
         Ok(())
     }
 

@@ -104,6 +104,10 @@ impl Engine for SimEngine {
         }
     }
 
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        self.inner().reset_optimizer()
+    }
+
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure> {
         self.inner().loss(samples)
     }

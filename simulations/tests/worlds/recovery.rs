@@ -46,6 +46,39 @@ fn a_rollback_restores_the_parameters_bit_for_bit_and_keeps_the_members() {
     }
 }
 
+/// Depending on the seed, the replaced changes are in a proposal already, or only with the voters.
+#[test]
+fn the_latest_command_wins_when_a_voter_returns() {
+    let rate = |times| Fault::Change(Change::LearningRate(times * Change::WHOLE_RATE));
+    for seed in 0..8 {
+        let mut setup = with_owner(Setup::small(seed, 2));
+        setup.manifest.stop_at = None;
+        let (mut world, start) = (world(setup), 8_000 + 170 * seed);
+        world.inject(at(start), Fault::Crash { peer: 1, outputs: 0, down: Some(Span::seconds(10)) });
+        let mut commands =
+            vec![rate(3), Fault::Change(Change::Pause), rate(1), Fault::Change(Change::Resume)];
+        let target = (seed % 2 == 0).then_some(3);
+        if let Some(height) = target {
+            commands.insert(0, Fault::rollback(1));
+            commands.push(Fault::rollback(height));
+        }
+        for (number, command) in (0..).zip(commands) {
+            world.inject(at(start + 10 + 1_000 * number), command);
+        }
+        until(&mut world, start + 9_000, |_| false);
+        let later = world.certified().control.height + 8;
+        assert!(
+            until(&mut world, 300_000, |world| world.certified().control.height > later),
+            "{}",
+            report(&world)
+        );
+        let control = &world.certified().control;
+        let latest = control.changes().iter().rev().find_map(|(_, change)| change.rollback());
+        assert_eq!(latest.map(|rollback| rollback.height), target, "{seed}");
+        assert_eq!((control.rate_in_millionths(), control.is_paused()), (1_000_000, false), "{seed}");
+    }
+}
+
 #[test]
 fn the_owner_cannot_roll_back_to_parameters_that_were_never_certified() {
     let setup = with_owner(Setup::small(1, 1));

@@ -15,13 +15,14 @@ use crate::earlier::Earlier;
 use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::store::Folder;
+use crate::store::notes::PENDING_CHANGES;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
 
 /// Change a running session for all members. Only its owner can, who is the creator at first.
 ///
 /// The changes are signed, enter one block together, and hold from the next one on. `driftless revoke` removes a member or revokes an
-/// invitation in the same way, and `driftless verify` lists all changes.
+/// invitation in the same way, and `driftless verify` lists all changes. A change replaces a pending one of the same setting.
 #[derive(Debug, Clone, Args)]
 #[command(
     group = ArgGroup::new("changes").required(true).multiple(true),
@@ -128,7 +129,7 @@ impl Options {
         Ok(changes.into_iter().flatten().collect())
     }
 
-    /// Stores the parameters for the node. Also returns that state's learning rate, if the present one is higher.
+    /// Stores the parameters for the node. Also returns that state's learning rate, if the present or a pending one is higher.
     fn prepare_rollback(
         &self,
         folder: &Folder,
@@ -136,8 +137,12 @@ impl Options {
         output: Output,
     ) -> Result<(Change, Option<Change>), CommandError> {
         let latest = Offline::load(offline::pick(folder, self.which.session.as_deref())?)?;
-        let (head, present_rate) = (latest.state.control.height, latest.state.control.rate_in_millionths());
-        let earlier = latest.at(Some(to), output)?;
+        let mut wanted = PENDING_CHANGES.read(&latest.folder).into_iter().flatten().rev();
+        let wanted_rate =
+            wanted.find_map(|change| if let Change::LearningRate(rate) = change { Some(rate) } else { None });
+        let (head, present_rate) =
+            (latest.state.control.height, wanted_rate.unwrap_or(latest.state.control.rate_in_millionths()));
+        let earlier = latest.rollback_target(to, output)?;
         let block = earlier.certified()?.ok_or_else(|| {
             CommandError::Failed("that state has no certified block here; choose a later one".into())
         })?;

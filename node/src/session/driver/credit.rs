@@ -168,7 +168,7 @@ impl Driver {
             connected,
             paths: self.parts.plane.routes(),
             head,
-            pending: self.changes.commands.concat(),
+            pending: self.pending_changes(),
         });
     }
 }

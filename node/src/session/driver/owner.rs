@@ -16,7 +16,7 @@ pub(crate) enum OwnerRequest {
     Reset(Option<Vec<PeerKey>>, oneshot::Sender<Option<String>>),
 }
 
-/// The unfinished commands that are on disk.
+/// The wanted changes that are on disk.
 pub(super) struct StoredChanges {
     pub commands: Vec<Vec<Change>>,
     /// Whether the session has them. It can judge them only after it has replayed its chain.
@@ -39,15 +39,19 @@ impl Driver {
         }
     }
 
+    /// The wanted changes that are not in effect.
+    pub(super) fn pending_changes(&self) -> Vec<Change> {
+        let wanted = self.changes.commands.iter().flatten().copied();
+        wanted
+            .filter(|change| !change.is_in_effect(&self.parts.charter, &self.session.state().control))
+            .collect()
+    }
+
     /// Call it before the session's outputs are acted on, so that no change is sent before all of its command are stored.
     pub(super) async fn store_changes(&mut self) {
         if !self.changes.are_submitted && self.session.chain_end() <= self.session.state().control.height {
             self.changes.are_submitted = true;
-            self.changes
-                .commands
-                .clone()
-                .into_iter()
-                .for_each(|changes| self.owner_request(OwnerRequest::Changes(changes)));
+            self.owner_request(OwnerRequest::Changes(self.changes.commands.concat()));
         }
         if self.changes.are_submitted && self.session.pending_changes().ne(&self.changes.commands) {
             self.changes.commands = self.session.pending_changes().cloned().collect();

@@ -22,8 +22,30 @@ pub(crate) fn change_scope(charter: &Charter) -> Scope {
     Scope { session: charter.session, generation: 0 }
 }
 
-/// Says so if this change is in effect already.
-pub(crate) fn redundancy(charter: &Charter, control: &ControlPage, change: Change) -> Option<&'static str> {
+impl Change {
+    /// Whether both are values of one setting, so that the later one replaces the earlier one.
+    #[doc(hidden)]
+    pub fn has_setting_of(self, other: Change) -> bool {
+        match (self, other) {
+            (Change::Ban(key) | Change::Unban(key), Change::Ban(other) | Change::Unban(other)) => {
+                key == other
+            }
+            (Change::Pause | Change::Resume, Change::Pause | Change::Resume) => true,
+            _ => std::mem::discriminant(&self) == std::mem::discriminant(&other),
+        }
+    }
+
+    /// Whether the session has what this change asks for.
+    #[doc(hidden)]
+    pub fn is_in_effect(self, charter: &Charter, control: &ControlPage) -> bool {
+        let Change::Rollback(wanted) = self else { return redundancy(charter, control, self).is_some() };
+        let later = control.changes().iter().filter(|(at, _)| *at > wanted.asked_at);
+        later.filter_map(|(_, change)| change.rollback()).any(|made| made.digest == wanted.digest)
+    }
+}
+
+/// Says so if this change is in effect already, or is a rollback that another one has made void.
+fn redundancy(charter: &Charter, control: &ControlPage, change: Change) -> Option<&'static str> {
     let is_banned = |key| control.convicted.binary_search(&key).is_ok();
     let (is_redundant, reason) = match change {
         Change::End(tokens) => {

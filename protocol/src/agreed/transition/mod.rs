@@ -27,7 +27,7 @@ pub(crate) use candidate::UpdateSizes;
 pub use candidate::{CandidateError, CandidateJob};
 #[doc(hidden)]
 pub use changes::check_change;
-pub(crate) use changes::{change_scope, check_requests, redundancy};
+pub(crate) use changes::{change_scope, check_requests};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
 pub(crate) use declarations::check_declaration;

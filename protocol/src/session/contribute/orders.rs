@@ -17,6 +17,7 @@ use crate::session::collect::spot_checks::Check;
 use crate::session::context::Context;
 use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
 use crate::session::machines::catch_up::CatchUp;
+use crate::session::machines::worker::RESET_OPTIMIZER;
 use crate::session::message::Validation;
 use crate::session::readiness::Readiness;
 
@@ -77,6 +78,8 @@ pub(in crate::session) struct Orders {
     saving: Option<Order>,
     /// Engine bytes of a checkpoint to load first.
     restore: Option<Vec<u8>>,
+    /// The inner optimizer has been reset for all rollbacks up to this height. It is `None` until the engine is first used.
+    optimizer_height: Option<Height>,
     /// The validation loss is wanted.
     evaluate: bool,
     /// A spot check that waits for the engine.
@@ -200,11 +203,15 @@ impl Contribute {
         !ending && self.train(now, cx, readiness, catch_up)
     }
 
-    /// Tasks that take priority over training: loading, evaluating, settling theta at the end, and
-    /// saving.
+    /// Tasks that take priority over training: loading, resetting the optimizer after a rollback, evaluating, settling theta at
+    /// the end, and saving.
     fn upkeep(&mut self, cx: &Context, ending: bool) -> Option<(Order, Work)> {
         if let Some(bytes) = self.orders.restore.take() {
             return Some((Order::Restore, Work::Restore(bytes)));
+        }
+        let earlier = self.orders.optimizer_height.replace(cx.height());
+        if earlier.is_some_and(|height| cx.state.control.rollback_after(height).is_some()) {
+            return Some((Order::Change, RESET_OPTIMIZER));
         }
         if std::mem::take(&mut self.orders.evaluate) {
             return Some((Order::Evaluate, Work::Evaluate { outer: cx.state.arrays[0].clone() }));
@@ -437,6 +444,7 @@ impl Contribute {
                 let is_void = counted_since || cx.state.control.rollback_after(checkpoint.height).is_some();
                 self.training.restore(saved, &cx.state, is_void);
                 self.orders.restore = Some(engine);
+                self.orders.optimizer_height = Some(checkpoint.height);
             }
             Err(error) => cx.warn(format!("ignoring the checkpoint: {error}")),
         }

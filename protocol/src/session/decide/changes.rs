@@ -1,11 +1,13 @@
-//! The owner's changes on their way into a block. Those of one command enter the same block, if the session allows that.
+//! The owner's changes on their way into a block. The owner wants one value for each setting, and its latest command wins.
+//!
+//! A signed change cannot be recalled for certain, because a proposal may have it already. So the value that replaces it stays
+//! wanted even if it is in effect, until no earlier signature is valid any more.
 
-use std::collections::VecDeque;
-
-use crate::agreed::block::{Change, ChangeRequest, Item, Rollback};
-use crate::agreed::transition::{change_scope, check_requests, redundancy};
+use crate::agreed::block::{Change, ChangeRequest, Height, Item, Rollback};
+use crate::agreed::limits;
+use crate::agreed::transition::{LEAVE_AGE, change_scope, check_requests};
 use crate::basics::holdings::{Tell, report_size};
-use crate::basics::identity::{Domain, Signed};
+use crate::basics::identity::{Domain, PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::collect::blobs::Blobs;
 use crate::session::context::{Context, MAX_PENDING};
@@ -14,24 +16,42 @@ use crate::session::message::Message;
 
 #[derive(Debug, Default)]
 pub(in crate::session) struct Changes {
-    /// What this peer's user has asked for, command by command.
-    pub own: VecDeque<Vec<Change>>,
+    /// What this peer's user has last asked for, for each setting.
+    pub wanted: Vec<Change>,
+    /// The number of the session's changes and its height at the latest command.
+    asked_at: (usize, Height),
     /// The changes that this voter proposes next.
     next: Vec<Signed<ChangeRequest>>,
 }
 
 impl Changes {
     pub fn holdings(&self, to: Tell<'_>) {
-        report_size(to, "own changes", self.own.len(), MAX_PENDING);
+        report_size(to, "own changes", self.wanted.len(), MAX_PENDING);
     }
 
     /// Makes changes at the user's command.
     pub fn request(&mut self, cx: &mut Context, changes: Vec<Change>) {
-        let is_repeated = is_ban(&changes) && self.own.contains(&changes);
-        if !is_repeated && self.own.len() < MAX_PENDING {
-            self.own.push_back(changes);
+        let is_replaced = |old: &Change| changes.iter().any(|new| new != old && new.has_setting_of(*old));
+        let had_others = self.wanted.iter().any(is_replaced);
+        for change in changes {
+            self.wanted.retain(|old| !change.has_setting_of(*old));
+            if self.wanted.len() < MAX_PENDING {
+                self.wanted.push(change);
+            }
         }
-        self.submit(cx);
+        // Bans may need many blocks, and nothing can follow a handover.
+        self.wanted
+            .sort_by_key(|change| (matches!(change, Change::Owner(_)), matches!(change, Change::Ban(_))));
+        self.asked_at = (cx.state.control.changes().len(), cx.height());
+        if !self.submit(cx) && had_others {
+            self.withdrawn(cx.me);
+            self.send(cx, Vec::new());
+        }
+    }
+
+    /// Forgets the changes that this peer has signed.
+    pub fn withdrawn(&mut self, by: PeerKey) {
+        self.next.retain(|request| request.by != by);
     }
 
     pub fn received(&mut self, cx: &Context, requests: Vec<Signed<ChangeRequest>>) {
@@ -44,6 +64,10 @@ impl Changes {
     pub fn advance(&mut self, cx: &mut Context) {
         let next = std::mem::take(&mut self.next);
         self.received(cx, next);
+        let (control, (number, height)) = (&cx.state.control, self.asked_at);
+        if control.changes().len() > number || control.height > height + LEAVE_AGE {
+            self.wanted.retain(|change| !change.is_in_effect(&cx.charter, control));
+        }
         self.submit(cx);
     }
 
@@ -65,19 +89,22 @@ impl Changes {
         self.next.iter().filter(|_| is_ready).cloned().map(Item::Change).collect()
     }
 
-    /// Sends the changes of the first unfinished command to the voters.
-    fn submit(&mut self, cx: &mut Context) {
-        while let Some(changes) = self.own.front() {
-            let requests = sign_missing(cx, changes);
-            match check_requests(&cx.charter, &cx.state.control, &requests) {
-                Ok(()) => return self.send(cx, requests),
-                Err(_) if requests.is_empty() || is_ban(changes) => {}
-                Err(reason) => {
-                    let changes: Vec<String> = changes.iter().map(Change::to_string).collect();
-                    cx.warn(format!("a change was not made ({}): {reason}", changes.join("; ")));
-                }
+    /// Sends the missing changes to the voters, and gives up those that cannot be made. Returns whether it has sent any.
+    fn submit(&mut self, cx: &mut Context) -> bool {
+        loop {
+            let requests = sign_missing(cx, &self.wanted);
+            if requests.is_empty() {
+                return false;
             }
-            self.own.pop_front();
+            let Some((change, reason)) = first_refused(cx, &requests) else {
+                self.send(cx, requests);
+                return true;
+            };
+            self.wanted.retain(|wanted| !wanted.has_setting_of(change));
+            // A ban is requested again until a block has it.
+            if !matches!(change, Change::Ban(_)) {
+                cx.warn(format!("a change was not made ({change}): {reason}"));
+            }
         }
     }
 
@@ -93,15 +120,25 @@ impl Changes {
     }
 }
 
-/// A ban is requested again until a block has it.
-fn is_ban(changes: &[Change]) -> bool {
-    matches!(changes, [Change::Ban(_)])
+/// The first change that cannot follow those before it, and the reason.
+fn first_refused(cx: &Context, requests: &[Signed<ChangeRequest>]) -> Option<(Change, &'static str)> {
+    (0..requests.len()).find_map(|last| {
+        let reason = check_requests(&cx.charter, &cx.state.control, &requests[..=last]).err()?;
+        Some((requests[last].content.change, reason))
+    })
 }
 
 /// Signs the changes that are not in effect yet, as far as one block can have them.
 fn sign_missing(cx: &Context, changes: &[Change]) -> Vec<Signed<ChangeRequest>> {
     let (charter, control) = (&cx.charter, &cx.state.control);
-    let missing = changes.iter().copied().filter(|change| redundancy(charter, control, *change).is_none());
+    let missing = changes.iter().copied().filter(|change| !change.is_in_effect(charter, control));
+    // A replaced rollback that was made after all would void the wanted one.
+    let missing = missing.map(|change| match change {
+        Change::Rollback(rollback) if control.rollback_after(rollback.asked_at).is_some() => {
+            Change::Rollback(Rollback { asked_at: control.height, ..rollback })
+        }
+        other => other,
+    });
     let sign = |(change, number)| {
         cx.signer.seal(
             Domain::Change,
@@ -109,6 +146,6 @@ fn sign_missing(cx: &Context, changes: &[Change]) -> Vec<Signed<ChangeRequest>> 
             ChangeRequest { number, height: control.height, change },
         )
     };
-    let most = if charter.features.recovery { changes.len() } else { 1 };
+    let most = if charter.features.recovery { limits::CHANGES } else { 1 };
     missing.take(most).zip(control.changes().len() as u32..).map(sign).collect()
 }

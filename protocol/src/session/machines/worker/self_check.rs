@@ -10,6 +10,8 @@ use crate::session::machines::recent_norms::RecentNorms;
 #[derive(Debug, Default)]
 pub(super) struct SelfCheck {
     recent: RecentNorms,
+    /// Whether an update was dropped since the last reset. Its steps may have damaged the inner optimizer too.
+    pub has_dropped: bool,
 }
 
 impl SelfCheck {
@@ -25,6 +27,7 @@ impl SelfCheck {
         if self.recent.accepts(norm, steps, outer) {
             return Ok(());
         }
+        self.has_dropped = true;
         Err(EngineFailure::Lost(
             "an update was dropped because it was far longer than this peer's recent ones, which points to faulty memory or too \
              high a learning rate".into(),

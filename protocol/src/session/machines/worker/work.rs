@@ -10,6 +10,9 @@ use crate::session::machines::batch::Step;
 /// The bit of [`Work::Encode`]'s `noise` that selects the codec of fast rounds. That variant is released, and cannot gain a field.
 pub(crate) const FAST_SLOT: u64 = 1;
 
+/// The command that resets the inner optimizer. [`Work`] is released, and cannot gain a variant.
+pub(crate) const RESET_OPTIMIZER: Work = Work::Reset { outer: Vec::new(), forget: false };
+
 /// A command to the engine.
 #[derive(Debug, Clone)]
 pub enum Work {
@@ -70,7 +73,8 @@ pub enum Work {
         /// The slot.
         slot: Slot,
     },
-    /// theta <- outer, everywhere; the inner optimizer stays.
+    /// theta <- outer, everywhere. The inner optimizer stays, unless an update was dropped as damaged. Without any parameters, it
+    /// resets only that optimizer.
     Reset {
         /// Outer parameters by fragment.
         outer: Vec<Array>,
