@@ -1,4 +1,4 @@
-//! A mark in the folder of a session whose end is only the default. Its creator stays online after that end.
+//! A mark in the folder of a session whose creator has asked for no end. It stays online after the default or a changed one.
 
 use super::{SessionFolder, StoreError};
 

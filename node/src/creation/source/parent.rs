@@ -117,7 +117,9 @@ impl Parent {
             inherited.slowest_link = inherited.slowest_link.min(up.div_ceil(2));
         }
         // An end that nobody asked for follows the schedule.
-        let is_default = self.folder.stays_online() && parent.state.control.changed_end().is_none();
+        let is_default = self.folder.stays_online()
+            && inherited.stop_at.is_some()
+            && parent.state.control.changed_end().is_none();
         inherited.stop_at.take_if(|_| is_default || request.is_forever);
         let schedule = request.overrides.budget_tokens.unwrap_or(inherited.training.budget_tokens);
         let has_default_end =

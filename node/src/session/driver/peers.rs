@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::session::Obstacle;
+use driftless_protocol::agreed::block::Height;
 use driftless_protocol::session::event::Input;
 use driftless_protocol::session::message::Message;
 use libp2p::Multiaddr;
@@ -30,6 +30,8 @@ pub(super) struct Addresses {
     seen: BTreeMap<PeerKey, Seen>,
     /// Connected peers whose hello has arrived.
     greeted_by: BTreeSet<PeerKey>,
+    /// The head at the latest round of greetings, and for how many rounds it has stood still.
+    stillness: (Height, usize),
 }
 
 impl Addresses {
@@ -147,10 +149,14 @@ impl Driver {
     /// Repeats the hello to connected peers that have not answered.
     pub(super) fn greet_the_silent(&mut self) {
         self.greet_again = tokio::time::Instant::now() + super::GREET_AGAIN;
-        // The others forget the invitation of a banned peer, and cannot tell it when the ban is lifted.
-        let may_be_banned = self.parts.members.is_closed()
-            && matches!(self.session.obstacle(self.now()), Some(Obstacle::Convicted | Obstacle::Voters(_)));
-        for peer in self.parts.control.connected() {
+        let (connected, head) = (self.parts.control.connected(), self.session.state().control.height);
+        let (before, rounds) = self.addresses.stillness;
+        let rounds = if head == before { rounds + 1 } else { 0 };
+        // The others forget the invitation of a banned peer, and cannot tell it when the ban is lifted. All that it notices for
+        // certain is that no block comes. The wait limits the cost to one greeting per round on average.
+        let may_be_banned = self.parts.members.is_closed() && rounds >= connected.len();
+        self.addresses.stillness = (head, if may_be_banned { 0 } else { rounds });
+        for peer in connected {
             if may_be_banned || !self.addresses.greeted_by.contains(&peer) {
                 self.greet(peer);
             }

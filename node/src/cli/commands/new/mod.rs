@@ -106,7 +106,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     saved::keep(&own, &typed.remember_network(folder)?, None)?;
     options.network.keep_tensorboard(&own)?;
     reach::publish_if_open(&own, &manifest)?;
-    if has_default_end && manifest.stop_at.is_some() {
+    // A script waits for its node to end.
+    if manifest.stop_at.map_or(!manifest.model.is_external(), |_| has_default_end) {
         own.stay_online()?;
     }
     introduction::print(folder, &manifest, outlook, output);
