@@ -17,6 +17,8 @@ from driftless._group import Group
 
 # In standard deviations, as the root mean square over a layer's channels. Sites with mixed rows stay below 0.1.
 _DIFFERENT = 0.2
+# A channel that is constant at each site has no common variance, and training would diverge with that.
+_FARTHEST = 5
 # The weight of the latest round in that estimate.
 _LATEST = 0.25
 # Statistics are fixed from the first progress on, and released if a rollback or a later end leads below the second.
@@ -96,7 +98,8 @@ class Normalization:
     def _differs(self) -> bool:
         used = (layer for layer in self._layers if layer.num_batches_tracked)
         are_settled = all(layer.num_batches_tracked * layer.momentum >= _SETTLED for layer in used)
-        return are_settled and any(offset.square().mean().sqrt() > _DIFFERENT for offset in self._offsets)
+        are_usable = are_settled and all(offset.abs().max() < _FARTHEST for offset in self._offsets)
+        return are_usable and any(offset.square().mean().sqrt() > _DIFFERENT for offset in self._offsets)
 
     def _record(self) -> None:
         if not self._is_fixed:
