@@ -256,20 +256,26 @@ impl TrainerEngine {
         match error {
             EngineError::NonFinite(what) => EngineFailure::NotFinite(format!("the {what}")),
             EngineError::Gpu(GpuError::Lost { .. }) => {
-                // Switch to a CPU engine first, so that the old engine frees its GPU memory.
-                if let Err(error) = self.move_to(&Compute::cpu(self.compute.threads)) {
-                    return other(error);
-                }
                 // A GPU that is lost twice without a successful step in between would keep failing.
-                if std::mem::replace(&mut self.gpu_lost, true) || self.move_to(&self.compute.clone()).is_err()
-                {
+                let is_given_up = std::mem::replace(&mut self.gpu_lost, true);
+                if is_given_up {
                     tracing::warn!("training continues on the CPU");
                 }
-                self.ramp(RAMP);
-                EngineFailure::Lost(error.to_string())
+                self.renew(!is_given_up).map_or_else(other, |()| EngineFailure::Lost(error.to_string()))
             }
             error => other(error),
         }
+    }
+
+    /// Replaces the engine by one whose parameters are zero, and whose optimizer is fresh and warms up.
+    fn renew(&mut self, on_gpu: bool) -> Result<(), EngineSetupError> {
+        // Switch to a CPU engine first, so that the old engine frees its GPU memory.
+        self.move_to(&Compute::cpu(self.compute.threads))?;
+        if on_gpu && self.move_to(&self.compute.clone()).is_err() {
+            tracing::warn!("training continues on the CPU");
+        }
+        self.ramp(RAMP);
+        Ok(())
     }
 
     /// Replaces the engine by a new one on this device.
@@ -300,7 +306,7 @@ impl From<StoreError> for EngineFailure {
 /// Evaluation budget during a session, in tokens times parameters; `driftless eval` has no limit.
 const EVALUATED: u64 = 1 << 40;
 
-/// Warm-up steps of a fresh optimizer, when the session's schedule has no warm-up or the GPU was lost.
+/// Warm-up steps of a fresh optimizer, when the session's schedule has no warm-up left.
 pub const RAMP: u32 = 20;
 
 #[cfg(test)]
@@ -331,6 +337,52 @@ mod tests {
             gpu.read(all, &mut found).unwrap();
             direction.add(1e-3, &mut expected);
             assert_eq!(found, expected, "{from:?}");
+        }
+    }
+
+    /// Adam's first step moves each parameter by the learning rate, of which the warm-up allows a twentieth.
+    #[test]
+    fn a_reset_keeps_the_parameters_and_the_device_and_starts_the_optimizer_afresh() {
+        use driftless_protocol::session::contribute::worker::Engine;
+        let mut preset = Manifest::preset("gpt:tiny").unwrap();
+        preset.model = Model::Gpt(driftless_protocol::model::GptShape {
+            layers: 2,
+            heads: 1,
+            width: 8,
+            context: 4,
+            vocabulary: 256,
+        });
+        let manifest = preset.manifest(
+            Committee::Steward { key: PeerKey::default() },
+            Data::Private { max_tokens_per_slot: 1 << 20 },
+        );
+        let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
+        let shape = shape_of(&charter.manifest.model);
+        let all = 0..shape.parameter_count();
+        let parameters = |engine: &mut TrainerEngine| {
+            let mut values = vec![0.0; all.end];
+            engine.read(all.clone(), &mut values).unwrap();
+            values
+        };
+        for device in ["cpu", "gpu"] {
+            let text = driftless_compute::Example::of(&shape).unwrap().bytes;
+            let data = driftless_compute::Data::embedded(text, &shape, [0; 32]).unwrap();
+            let compute = Compute { device: device.parse().unwrap(), ..Compute::cpu(1) };
+            let mut engine = TrainerEngine::new(&charter, data, &compute).unwrap();
+            engine
+                .write(all.clone(), &all.clone().map(|at| (at % 7) as f32 / 100.0).collect::<Vec<_>>())
+                .unwrap();
+            engine.train(&Samples::Own, &[0.5; 3]).unwrap();
+            let before = parameters(&mut engine);
+            engine.reset_optimizer().unwrap();
+            assert_eq!(parameters(&mut engine), before);
+            assert_eq!(matches!(engine.trainer.engine(), driftless_compute::Engine::Gpu(_)), device == "gpu");
+            engine.train(&Samples::Own, &[0.5]).unwrap();
+            let mut steps: Vec<f32> =
+                parameters(&mut engine).iter().zip(before).map(|(new, old)| (new - old).abs()).collect();
+            steps.sort_by(f32::total_cmp);
+            let share = steps[all.end / 2] / engine.learning_rate(0.5).unwrap();
+            assert!((share - 0.05).abs() < 0.001, "{device}: {share}");
         }
     }
 

@@ -40,6 +40,14 @@ impl worker::Engine for TrainerEngine {
         Ok(())
     }
 
+    fn reset_optimizer(&mut self) -> Result<(), EngineFailure> {
+        tracing::info!("the inner optimizer starts afresh");
+        let mut parameters = vec![0.0; self.trainer.engine().parameter_count()];
+        self.read(0..parameters.len(), &mut parameters)?;
+        self.renew(matches!(self.trainer.engine(), Engine::Gpu(_))).map_err(other)?;
+        self.write(0..parameters.len(), &parameters)
+    }
+
     fn learning_rate(&self, progress: f32) -> Option<f32> {
         Some(self.schedule.learning_rate(f64::from(progress)))
     }
