@@ -18,6 +18,7 @@ use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 
 use super::disk::{Disk, numbered_path};
 use super::error::StoreError;
+use super::plain;
 
 pub(crate) use pruning::{control_records, read_record};
 pub use reader::{ChainReader, ReadBlock, TornTail};
@@ -35,7 +36,6 @@ pub(super) struct Index {
 #[derive(Debug)]
 struct Segment {
     path: PathBuf,
-    file: Arc<File>,
     first: Height,
     /// Where each record ends; the first begins behind the header.
     ends: Vec<u64>,
@@ -67,7 +67,7 @@ impl Index {
         let mut bytes = 0;
         while blocks.len() < max {
             let height = from.saturating_add(blocks.len() as u64);
-            let Some((file, path, range)) = self.locate(height) else { break };
+            let Some((file, path, range)) = self.locate(height)? else { break };
             bytes += (range.end - range.start) as usize - PREFIX;
             if bytes > max_bytes && !blocks.is_empty() {
                 break;
@@ -86,18 +86,21 @@ impl Index {
         let runs: Vec<std::ops::Range<Height>> =
             self.segments().iter().map(|s| s.first..s.first + s.ends.len() as u64).collect();
         for height in runs.into_iter().flat_map(|run| run.start.max(from)..run.end) {
-            if let Some((file, path, range)) = self.locate(height) {
+            if let Some((file, path, range)) = self.locate(height)? {
                 visit(&walk::read_record(&file, &path, self.session, height, range)?);
             }
         }
         Ok(())
     }
 
-    fn locate(&self, height: Height) -> Option<(Arc<File>, PathBuf, std::ops::Range<u64>)> {
+    /// Opens the file of a block. The lock keeps it from being pruned meanwhile.
+    fn locate(&self, height: Height) -> Result<Option<(File, PathBuf, std::ops::Range<u64>)>, StoreError> {
         let segments = self.segments();
-        let at = segments.partition_point(|segment| segment.first <= height).checked_sub(1)?;
-        let segment = &segments[at];
-        Some((segment.file.clone(), segment.path.clone(), segment.range(height)?))
+        let begun = &segments[..segments.partition_point(|segment| segment.first <= height)];
+        let found = begun.last().and_then(|segment| Some((&segment.path, segment.range(height)?)));
+        let Some((path, range)) = found else { return Ok(None) };
+        let file = plain::open(path).map_err(|error| StoreError::io(path, error))?;
+        Ok(Some((file, path.clone(), range)))
     }
 
     fn segments(&self) -> RwLockReadGuard<'_, Vec<Segment>> {
@@ -112,6 +115,8 @@ pub(super) struct Chain {
     folder: PathBuf,
     session: Hash,
     index: Arc<Index>,
+    /// Only the last segment stays open, since every gap adds one.
+    last_file: Option<File>,
     tip: Option<(Height, Hash)>,
     segment_bytes: u64,
     /// The height before which blocks were deleted, or `None` if none may be.
@@ -141,9 +146,7 @@ impl Chain {
             visit(&found)?;
             let height = found.block.block.height;
             if found.opens {
-                let file = open_file(&found.path)?;
-                let path = found.path;
-                segments.push(Segment { path, file, first: height, ends: Vec::new() });
+                segments.push(Segment { path: found.path, first: height, ends: Vec::new() });
             }
             if let Some(segment) = segments.last_mut() {
                 segment.ends.push(found.end);
@@ -155,9 +158,10 @@ impl Chain {
             walk::cut(torn)?;
             disk.sync_folder(folder)?;
         }
+        let last_file = segments.last().map(|last| open_file(&last.path)).transpose()?;
         // The previous process may have been killed before it synced its last block.
-        if let Some(last) = segments.last() {
-            disk.sync(&last.file, &last.path)?;
+        if let Some((last, file)) = segments.last().zip(last_file.as_ref()) {
+            disk.sync(file, &last.path)?;
         }
         let index = Arc::new(Index { session, segments: RwLock::new(segments) });
         let (start, folder) = (pruning::read_start(folder, session)?, folder.to_owned());
@@ -167,6 +171,7 @@ impl Chain {
                 folder,
                 session,
                 index,
+                last_file,
                 tip,
                 segment_bytes,
                 start,
@@ -226,15 +231,15 @@ impl Chain {
     fn write(&mut self, block: &CertifiedBlock, after_gap: bool) -> Result<(), StoreError> {
         self.clean()?;
         let record = archive::encode(self.session, block);
-        let current = self.index.segments().last().map(|s| (s.path.clone(), s.file.clone(), s.end()));
+        let current = self.index.segments().last().map(|s| (s.path.clone(), s.end()));
         let limit = self.file_limit();
         let fits = |end: u64| end + record.len() as u64 <= limit;
         self.unclean = true;
         let height = block.block.height;
-        match current {
-            Some((path, file, end)) if !after_gap && fits(end) => {
-                self.disk.write_at(&file, &path, &record, end)?;
-                self.disk.sync(&file, &path)?;
+        match current.zip(self.last_file.as_ref()) {
+            Some(((path, end), file)) if !after_gap && fits(end) => {
+                self.disk.write_at(file, &path, &record, end)?;
+                self.disk.sync(file, &path)?;
                 self.with_segments(|segments| {
                     if let Some(segment) = segments.last_mut() {
                         segment.ends.push(end + record.len() as u64);
@@ -242,7 +247,8 @@ impl Chain {
                 });
             }
             _ => {
-                let segment = self.begin(height, after_gap, &record)?;
+                let (segment, file) = self.begin(height, after_gap, &record)?;
+                self.last_file = Some(file);
                 self.with_segments(|segments| segments.push(segment));
             }
         }
@@ -252,7 +258,7 @@ impl Chain {
     }
 
     /// Begins a new file with its first record.
-    fn begin(&self, height: Height, after_gap: bool, record: &[u8]) -> Result<Segment, StoreError> {
+    fn begin(&self, height: Height, after_gap: bool, record: &[u8]) -> Result<(Segment, File), StoreError> {
         let path = numbered_path(&self.folder, height, SUFFIX);
         let flag = if after_gap { AFTER_GAP } else { CONTINUES };
         let mut bytes = archive::header(Kind::Chain, self.session, [height, flag], &[]).to_vec();
@@ -263,7 +269,7 @@ impl Chain {
         self.disk.sync(&file, &path)?;
         self.disk.sync_folder(&self.folder)?;
         let ends = vec![bytes.len() as u64];
-        Ok(Segment { path, file: file.into(), first: height, ends })
+        Ok((Segment { path, first: height, ends }, file))
     }
 
     /// Removes what a failed append left behind the last whole record.
@@ -274,8 +280,8 @@ impl Chain {
         let mut next = None;
         {
             let segments = self.index.segments();
-            if let Some(last) = segments.last() {
-                last.file.set_len(last.end()).map_err(|error| StoreError::io(&last.path, error))?;
+            if let Some((last, file)) = segments.last().zip(self.last_file.as_ref()) {
+                file.set_len(last.end()).map_err(|error| StoreError::io(&last.path, error))?;
                 next = Some(last.first);
             }
         }
@@ -293,7 +299,7 @@ impl Chain {
     }
 }
 
-fn open_file(path: &Path) -> Result<Arc<File>, StoreError> {
+fn open_file(path: &Path) -> Result<File, StoreError> {
     let file = OpenOptions::new().read(true).write(true).open(path);
-    file.map(Arc::new).map_err(|error| StoreError::io(path, error))
+    file.map_err(|error| StoreError::io(path, error))
 }

@@ -33,6 +33,28 @@ fn the_chain_continues_from_a_snapshot_that_is_ahead_of_it() {
     assert_eq!(blocks, [(1, false), (2, false), (7, true), (8, false)]);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn gaps_take_no_file_descriptors() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = dir.path().canonicalize().unwrap().join("chain");
+    let open_files = || {
+        let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        descriptors
+            .filter(|entry| entry.path().read_link().is_ok_and(|file| file.starts_with(&folder)))
+            .count()
+    };
+    let (mut store, _) = open(dir.path()).unwrap();
+    for height in [2, 4, 6] {
+        store.persist(&Record::Snapshot(snapshot(height)), true).unwrap();
+    }
+    assert_eq!(open_files(), 1);
+    store.close().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    assert_eq!(store.reader().read_blocks(4, 64, 1 << 20).unwrap(), [block(4)]);
+    assert_eq!(open_files(), 1);
+}
+
 #[test]
 fn a_joiner_begins_with_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
