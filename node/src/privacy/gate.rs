@@ -58,6 +58,10 @@ impl<E: Engine> Gate<E> {
     /// Carries out one order. A full disk delays the result for as long as it `is_wanted`.
     pub(crate) fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
         let measuring = if let Work::Measure { opening, .. } = &work { Some(opening.ordinal) } else { None };
+        // Steps whose charge could not be saved must not reach a checkpoint.
+        if let Err(failure) = self.site.save_charges(&is_wanted) {
+            return WorkDone::Failed(failure);
+        }
         let done = self.worker.execute(work);
         let mut noise = std::mem::take(&mut self.worker.engine().protected);
         // With DP-SGD, any update is computed from noisy gradients only.
@@ -66,6 +70,9 @@ impl<E: Engine> Gate<E> {
                 return WorkDone::Failed(failure);
             }
             noise = true;
+        }
+        if let Err(failure) = self.site.save_charges(&is_wanted) {
+            return WorkDone::Failed(failure);
         }
         let entry = match &done {
             _ if !self.site.is_audited() => None,

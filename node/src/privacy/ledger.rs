@@ -29,6 +29,7 @@ pub(crate) struct Ledger {
     pub(super) book: Book,
     /// The updates, or with record-level privacy the steps, that the budget allows.
     allowed: u64,
+    has_unsaved_charges: bool,
 }
 
 /// The file's content. Only the terms and `released` are always there.
@@ -179,7 +180,7 @@ impl Ledger {
             }
             None => book.terms.updates(),
         };
-        Ledger { folder: folder.clone(), book, allowed }
+        Ledger { folder: folder.clone(), book, allowed, has_unsaved_charges: false }
     }
 
     /// The differential privacy parameters.
@@ -258,17 +259,18 @@ impl Ledger {
         }
     }
 
-    /// Charges one update to the budget, durably.
+    /// Charges one update to the budget. It may leave only after [`Ledger::save_charges`].
     pub(super) fn charge(&mut self) -> Result<(), EngineFailure> {
         // The update that holds the last steps of DP-SGD is paid for.
         if let Some(reason) = self.refusal().filter(|_| self.book.records.is_none() || self.book.copied) {
             return Err(EngineFailure::Spent(reason));
         }
         self.book.released += 1;
-        self.save()
+        self.has_unsaved_charges = true;
+        Ok(())
     }
 
-    /// Charges up to `wanted` steps of DP-SGD, durably, and stores the clipping norm's `growth` so far. Returns how many.
+    /// Charges up to `wanted` steps of DP-SGD, and notes the clipping norm's `growth` so far. Returns how many.
     pub(super) fn charge_steps(
         &mut self,
         wanted: usize,
@@ -282,12 +284,17 @@ impl Ledger {
             .records
             .iter_mut()
             .for_each(|records| (records.steps, records.growth) = (records.steps + steps, growth));
-        self.save().map(|()| steps as usize)
+        self.has_unsaved_charges = true;
+        Ok(steps as usize)
     }
 
-    fn save(&mut self) -> Result<(), EngineFailure> {
-        self.write()
-            .map_err(|error| EngineFailure::Other(format!("the privacy budget cannot be saved: {error}")))
+    /// Makes all charges so far durable.
+    pub(super) fn save_charges(&mut self) -> Result<(), StoreError> {
+        if self.has_unsaved_charges {
+            self.write()?;
+            self.has_unsaved_charges = false;
+        }
+        Ok(())
     }
 
     /// Another copy released updates, at least `counted` of them. It may have used the whole budget.

@@ -214,6 +214,14 @@ impl Site {
             .unwrap_or(Ok(0))
     }
 
+    /// Makes all charges durable, and waits for space on a full disk for as long as that `is_wanted`.
+    pub(super) fn save_charges(&self, is_wanted: impl Fn() -> bool) -> Result<(), EngineFailure> {
+        let save =
+            || self.records().and_then(|mut records| records.ledger.as_mut().map(Ledger::save_charges));
+        write_patiently("the privacy budget", || save().unwrap_or(Ok(())), is_wanted)
+            .map_err(|error| EngineFailure::Other(format!("the privacy budget cannot be saved: {error}")))
+    }
+
     /// Appends to the audit log, durably.
     pub(crate) fn log(&self, what: Logged) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
@@ -227,21 +235,30 @@ impl Site {
         entry: &Logged,
         is_wanted: impl Fn() -> bool,
     ) -> Result<(), StoreError> {
-        let mut warned = false;
-        loop {
-            match self.log(entry.clone()) {
-                Err(error @ StoreError::Full { .. }) if is_wanted() => {
-                    if !std::mem::replace(&mut warned, true) {
-                        tracing::warn!("nothing is sent until the audit log can be written: {error}");
-                    }
-                    std::thread::sleep(RETRY);
-                }
-                result => return result,
-            }
-        }
+        write_patiently("the audit log", || self.log(entry.clone()), is_wanted)
     }
 
     fn records(&self) -> Option<MutexGuard<'_, Records>> {
         self.records.as_ref().map(|records| records.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Repeats a write for as long as the disk is full and the write `is_wanted`.
+fn write_patiently(
+    what: &str,
+    write: impl Fn() -> Result<(), StoreError>,
+    is_wanted: impl Fn() -> bool,
+) -> Result<(), StoreError> {
+    let mut warned = false;
+    loop {
+        match write() {
+            Err(error @ StoreError::Full { .. }) if is_wanted() => {
+                if !std::mem::replace(&mut warned, true) {
+                    tracing::warn!("nothing is sent until {what} can be written: {error}");
+                }
+                std::thread::sleep(RETRY);
+            }
+            result => return result,
+        }
     }
 }

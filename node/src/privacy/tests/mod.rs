@@ -228,6 +228,21 @@ fn a_budget_cannot_be_changed_or_added_afterwards() {
     assert!(promise(&folder, &manifest, larger, None, false).unwrap().is_some());
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn on_a_full_disk_an_update_waits_until_it_is_charged() {
+    for is_wanted in [false, true] {
+        let ((_data, folder), charter) = (ward(Some(FIVE_UPDATES)), charter(MethodName::FedAvg));
+        let mut gate = Gate::new(Careless::of(&charter), &charter, Arc::new(open(&folder).unwrap())).unwrap();
+        // The first write fails, and deletes this link.
+        std::os::unix::fs::symlink("/dev/full", folder.path().join("privacy.json.tmp")).unwrap();
+        let (slot, outer) = (Slot { stream: 0, ordinal: 0 }, charter.genesis_state().outer(0).clone());
+        let done = gate.execute(Work::Encode { slot, outer, estimate: None, noise: 0 }, || is_wanted);
+        assert_eq!(matches!(done, WorkDone::Encoded { .. }), is_wanted);
+        assert_eq!(release(&folder, 9), if is_wanted { 4 } else { 5 });
+    }
+}
+
 #[test]
 fn a_missing_or_invalid_ledger_stops_the_site() {
     let (_data, folder) = ward(Some(FIVE_UPDATES));
