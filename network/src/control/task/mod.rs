@@ -41,8 +41,8 @@ use super::swarm::{self, Behaviour, BehaviourEvent};
 
 /// Capacity in the event channel that is reserved for connection events.
 const RESERVED: usize = 64;
-/// A listener reports its first address within this.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A listener reports its first address within this, even on an overloaded machine.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Shutting down writes what is queued for at most this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Then connections have this long to close.

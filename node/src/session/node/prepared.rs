@@ -80,7 +80,11 @@ pub(super) struct SessionSeed {
 }
 
 impl SessionSeed {
-    pub fn make(self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
+    pub fn make(mut self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
+        if !has_trainer {
+            // A script has its own checkpoint, also if it attaches before the stored blocks are applied.
+            self.recovered.checkpoint = None;
+        }
         let download_limit = options.caps.down;
         let options = Options {
             contribute: options.contribute,
