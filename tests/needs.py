@@ -64,6 +64,15 @@ def use_network_tools() -> None:
     os.environ["PATH"] = os.pathsep.join(map(str, folders))
 
 
+def hosts_problem() -> str:
+    """Why there can be no test hosts with routers and delayed links, or nothing if there can."""
+    if not succeeds(*user_namespace(), "unshare", "--net", "--pid", "--fork", "--mount-proc", "true"):
+        return "test hosts need Linux, and root or user namespaces"
+    if missing := [package for program, package in (TOOLS | SERVERS).items() if not is_usable(program)]:
+        return f"test hosts need Debian's {' '.join(missing)}"
+    return "" if os.access("/dev/net/tun", os.W_OK) else "delayed links need /dev/net/tun (modprobe tun)"
+
+
 def missing_packages() -> list[str]:
     """Debian's names for what the tests of the GPU engine and of test hosts need."""
     has_vulkan = glob.glob("/usr/share/vulkan/icd.d/lvp_icd*") or glob.glob("/dev/dri/renderD*")

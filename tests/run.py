@@ -16,10 +16,14 @@ GPU_TESTS = ["gpu::", "tests::gpu"]
 QUICK_TESTS = ["documents::", "fuzz_targets::", "help::", "workspace::", "--skip=documents::examples"]
 # A test is among the targets, because the tests' dependencies add features to those of the programs.
 PROGRAMS = cargo("build", "--bins", "--test=end_to_end")
+MISHAPS = ["env", f"PYTHONPATH={ROOT / 'tests'}", str(PYTHON / "python"), "-m", "mishaps"]
+# python/tests/test_mishaps.py says what these seeds must draw.
+MISHAP_SEEDS, MISHAP_SECONDS = (1729, 10750), 10
 MODES = {
     "quick": "only the lints and the fast tests",
     "rust": "`cargo test` with the following arguments",
     "python": "pytest with the following arguments",
+    "mishaps": "real nodes under the random mishaps of the following seeds",
     "run": "the following command, with the test build's programs on the PATH",
 }
 
@@ -81,6 +85,14 @@ def computing_tests(phases: Phases, has_python: bool) -> None:
         phases.run("mypy", [*idle, PYTHON / "mypy"], in_background=True)
 
 
+def mishap_tests(phases: Phases) -> None:
+    if problem := needs.python_problem() or needs.hosts_problem():
+        phases.skip("real nodes under mishaps", problem)
+    else:
+        seeds = ",".join(map(str, MISHAP_SEEDS))
+        phases.run("mishaps", [*MISHAPS, seeds, f"--seconds={MISHAP_SECONDS}"], in_background=True)
+
+
 def all_tests(phases: Phases, has_python: bool) -> None:
     with ThreadPoolExecutor() as pool:
         computing = pool.submit(computing_tests, phases, has_python)
@@ -88,19 +100,22 @@ def all_tests(phases: Phases, has_python: bool) -> None:
         gpu_tests(phases)
         pytest = [PYTHON / "pytest", "-m", "not long", "-rfEs"]
         python = pool.submit(lambda: has_python and phases.run("Python tests", pytest, in_background=True))
+        mishaps = pool.submit(mishap_tests, phases)
         end_to_end = cargo_test("--test end_to_end", "--skip=devices::", "--test-threads=3")
         phases.run("end-to-end tests", [*needs.user_namespace(), *end_to_end])
     computing.result()
     python.result()
+    mishaps.result()
 
 
 def run_alone(mode: str, words: list[str]) -> int:
     """Runs one command on the build that all tests use, and returns its exit code."""
-    if mode == "python" and not install_python_packages(Phases(), is_quick=False):
+    if mode in ("python", "mishaps") and not install_python_packages(Phases(), is_quick=False):
         return 1
     commands = {
         "rust": [*needs.user_namespace(), *cargo("test", *words)],
         "python": [str(PYTHON / "pytest"), "-m", "not long", *words],
+        "mishaps": [*MISHAPS, *words],
         "run": words,
     }
     return subprocess.call(PROGRAMS) or subprocess.call(commands[mode])

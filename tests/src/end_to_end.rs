@@ -75,7 +75,6 @@ mod privacy;
 mod private_data;
 mod reach;
 mod real_and_simulated;
-mod relayed;
 #[rustfmt::skip]
 #[path = "released/14da2612.rs"]
 mod released_14da2612;

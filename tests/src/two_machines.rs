@@ -142,21 +142,6 @@ fn a_new_invitation_brings_a_member_back_to_a_creator_that_moved() {
 }
 
 #[test]
-fn a_member_is_back_after_its_cable_was_out() {
-    let Some(internet) = Internet::permitted() else { return };
-    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
-    let [creator, member] = links.each_ref().map(|link| Person::at(&link.end));
-    let (mut new, invitation) = creator.creates("");
-    let _join = takes_part(&member, &invitation, &mut new);
-    links[1].pull().unwrap();
-    let alone = await_alone(&creator, &mut new);
-    links[1].plug().unwrap();
-    new.until("a later block that counts both", |line| {
-        counts(2)(line) && line["height"].as_u64().unwrap() > alone
-    });
-}
-
-#[test]
 fn members_that_hang_are_dropped() {
     let Some(internet) = Internet::permitted() else { return };
     let hanging = ["tcp/4001", "udp/4001/quic-v1"].map(|transport| {

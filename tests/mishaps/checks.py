@@ -1,0 +1,119 @@
+"""What must hold after the mishaps have healed, and at the session's end."""
+
+import asyncio
+import json
+from pathlib import Path
+
+from .kinds import EPSILON
+from .node import Node, Object
+from .session import Session
+from .waiting import expect, tell, until
+
+# No mishap justifies these words in a log.
+ALARMS = ["panicked", "Traceback", "is in use", "has forked", "training stopped", "ignoring the checkpoint"]
+# Only a wrecked model justifies these.
+SIGNS_OF_DAMAGE = ["far longer"]
+# The script's gradients are below 10, unless its weights are damaged.
+MAX_SECOND_MOMENT = 100
+
+
+async def take_part(nodes: list[Node], times: int, occasion: str) -> None:
+    """Waits until each node has been credited this many times, or has followed as many blocks if it does not train."""
+    head = max([(await node.status()).get("height", 0) for node in nodes])
+
+    async def takes_part(node: Node) -> None:
+        field, seen = "height" if node.machine.is_follower or node.only_votes else "own_tokens", set()
+
+        async def has_advanced() -> bool:
+            node.expect_life()
+            status = await node.status()
+            # A node that catches up only learns of its earlier credit.
+            if field in status and status["height"] >= head:
+                seen.add(status[field])
+            return len(seen) > times
+
+        await until(f"{node} takes part {occasion}", has_advanced, 1)
+
+    await asyncio.gather(*map(takes_part, nodes))
+
+
+async def paths_are_shown(session: Session) -> None:
+    """Each member says that its data goes through the relay, if that is its only path to the creator."""
+
+    async def all_say_so() -> bool:
+        paths = [(await node.field("paths")).get(session.creator.key) for node in session.nodes[1:]]
+        return set(paths) == {"relayed"}
+
+    if session.plan.layout == "relay":
+        await until("each member shows a relayed path", all_say_so, 1)
+
+
+async def validation_is_pooled(session: Session) -> None:
+    """Every site gets a validation result that covers all sites. With a privacy budget, they send none."""
+    if not session.kind.is_private or session.kind.has_budget:
+        return
+    waiting = list(session.trainers)
+
+    async def all_have_it() -> bool:
+        for node in list(waiting):
+            result = (await node.field("summary"))["result"]
+            if result and result["sites"] == len(session.trainers):
+                waiting.remove(node)
+        return not waiting
+
+    await until("each site has a validation result from all sites", all_have_it, 1)
+
+
+async def budget_holds(session: Session, node: Node) -> None:
+    """Neither a crash nor a rollback refunds or exceeds a privacy budget."""
+    if not session.kind.has_budget or node not in session.trainers:
+        return
+    *updates, audit = await node.ask("audit")
+    epsilon = audit["epsilon"] or 0
+    expect(node.epsilon <= epsilon <= EPSILON, f"the epsilon of {node} has gone from {node.epsilon} to {epsilon}")
+    expect(epsilon or not updates, f"{node} has sent updates without charging them")
+    expect(not audit["metrics"], f"{node} has sent metrics in spite of its budget")
+    node.epsilon = epsilon
+
+
+async def one_outcome(session: Session) -> str:
+    """All folders replay to one digest, which is returned, and the owner's latest commands hold."""
+    replays = [(await node.ask("verify --replay"))[-1] for node in session.nodes]
+    digests: set[str] = {replay["digest"] for replay in replays}
+    expect(len(digests) == 1, f"the final digests differ: {digests}")
+    made: Object = {"learning_rate": 1_000_000}
+    made |= {one["change"]: one.get("value") for one in replays[0]["changes"]}
+    for name in session.wanted.keys() & {"learning_rate", "period", "rollback"}:
+        wanted, found = session.wanted[name], made.get(name)
+        if name == "rollback":
+            wanted, found = wanted["height"], found and found["height"]
+        expect(found == wanted, f"the owner has last asked for the {name} {wanted}, but got {found}")
+    return digests.pop()
+
+
+async def has_learned(session: Session, digest: str) -> None:
+    """A rollback may undo nearly all training, so the bound is the untrained model."""
+    if session.kind.is_script:
+        for node in session.trainers:
+            file = Path(f"{node}.result")
+            expect(file.exists(), f"the script of {node} has ended before the session")
+            result = json.loads(file.read_text())
+            expect(result["digest"] == digest, f"the script of {node} does not have the final model")
+            expect(result["second_moment"] < MAX_SECOND_MOMENT, f"the optimizer of {node} is still damaged: {result}")
+        first, last = result["losses"]
+    else:
+        first, last = session.untrained_loss, await session.loss(session.creator)
+    tell(text := f"the loss has gone from {first:.3f} to {last:.3f}")
+    expect(last < first, text)
+
+
+def records_agree(session: Session) -> int:
+    """No log has an alarm, and no height has two digests. Returns the last height."""
+    digests: dict[int, str] = {}
+    alarms = ALARMS + SIGNS_OF_DAMAGE * (not session.damaged_until)
+    for node in session.nodes:
+        for line in node.log().splitlines():
+            expect(not any(alarm in line for alarm in alarms), f"{node} has logged: {line}")
+        for height, digest in node.heads | {(block["height"], block["digest"]) for block in node.events("block")}:
+            expect(digests.setdefault(height, digest) == digest, f"{node} has another digest at height {height}")
+    return max(digests)

@@ -1,0 +1,161 @@
+"""The mishaps of processes, disks and links. Each heals before it returns."""
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+from pathlib import Path
+
+from . import checks
+from .network import shell
+from .node import DISK, Node
+from .plan import Mishap
+from .session import Session
+from .waiting import clock, expect, until
+
+
+async def late(session: Session, node: Node, mishap: Mishap) -> None:
+    await asyncio.sleep(mishap.seconds)
+    await session.join(node)
+
+
+async def kill(session: Session, node: Node, mishap: Mishap) -> None:
+    await node.kill()
+    await asyncio.sleep(mishap.seconds)
+    await node.start()
+
+
+async def stutter(session: Session, node: Node, mishap: Mishap) -> None:
+    """Crashes during the recovery from a crash."""
+    for seconds in 0.2, 0.5, 1.5:
+        await node.kill()
+        node.spawn("run")
+        await asyncio.sleep(seconds * mishap.choice)
+    await kill(session, node, mishap)
+
+
+async def blackout(session: Session, node: Node, mishap: Mishap) -> None:
+    """Also crashes all nodes that have no other mishap."""
+
+    async def kill_other(other: Node) -> None:
+        async with other.busy:
+            other.expect_life()
+            await kill(session, other, mishap)
+
+    for other in session.nodes:
+        if not other.busy.locked() and not other.machine.is_watched:
+            session.tasks.create_task(kill_other(other))
+    await kill(session, node, mishap)
+
+
+async def script_crash(session: Session, node: Node, mishap: Mishap) -> None:
+    """The script dies, and its node runs on."""
+    os.kill(node.pid, signal.SIGKILL)
+    await until(f"the script of {node} is dead", lambda: node.exit_code is not None, 0.05)
+    await asyncio.sleep(mishap.seconds)
+    await node.start()
+
+
+async def interrupt(session: Session, node: Node, mishap: Mishap) -> None:
+    await node.interrupt()
+    await asyncio.sleep(mishap.seconds)
+    await node.start()
+
+
+async def sleep(session: Session, node: Node, mishap: Mishap) -> None:
+    """A laptop's lid is closed."""
+    node.send(signal.SIGSTOP)
+    await unplug(session, node, mishap)
+    node.send(signal.SIGCONT)
+
+
+async def pause(session: Session, node: Node, mishap: Mishap, flag: str = "") -> None:
+    await session.order(node, f"pause {flag}")
+    await asyncio.sleep(mishap.seconds)
+    await node.ask("resume")
+    await until(f"{node} is online", node.is_up)
+    if node.only_votes:
+        await session.order(node, "pause")
+
+
+async def offline(session: Session, node: Node, mishap: Mishap) -> None:
+    await pause(session, node, mishap, "--offline")
+
+
+async def cap(session: Session, node: Node, mishap: Mishap) -> None:
+    await session.order(node, f"set --up={5 + int(50 * mishap.choice)}Mbit")
+
+
+async def read(session: Session, node: Node, mishap: Mishap) -> None:
+    """Commands read the folder while the node writes it."""
+    await node.ask("verify --replay")
+    await node.ask("members")
+    await checks.budget_holds(session, node)
+
+
+async def leave(session: Session, node: Node, mishap: Mishap) -> None:
+    if node is not session.owner and await session.order(node, "leave", "--yes"):
+        await node.expect_exit("leave")
+        await late(session, node, mishap)
+
+
+async def disk(session: Session, node: Node, mishap: Mishap) -> None:
+    """Another program takes all free space, and whatever becomes free."""
+
+    def kept_states() -> list[Path]:
+        return list(Path(node.name).glob("sessions/*/[0-9b]*state"))
+
+    filler, had_states, end = Path(node.name, "filler"), bool(kept_states()), clock() + mishap.seconds
+    shell(f"mount -o remount,size={shutil.disk_usage(node.name).used + (2 << 20)} {node}")
+    with filler.open("wb", buffering=0) as file:
+        while clock() < end:
+            with contextlib.suppress(OSError):
+                file.write(bytes(4 << 20))
+            await asyncio.sleep(0.5)
+    filler.unlink()
+    shell(f"mount -o remount,size={DISK} {node}")
+    expect(kept_states() or not had_states, f"{node} has lost all its earlier states on a full disk")
+
+
+async def unplug(session: Session, node: Node, mishap: Mishap) -> None:
+    with node.home.unplugged():
+        await asyncio.sleep(mishap.seconds)
+
+
+async def outage(session: Session, node: Node, mishap: Mishap) -> None:
+    """The link is down until the node has given up all its connections."""
+
+    async def is_alone() -> bool:
+        return not (await node.status()).get("connected")
+
+    with node.home.unplugged():
+        await until(f"{node} notices that its link is down", is_alone, 1)
+
+
+async def address(session: Session, node: Node, mishap: Mishap) -> None:
+    node.home.renumber()
+
+
+async def lag(session: Session, node: Node, mishap: Mishap) -> None:
+    wire = node.home.wire
+    assert wire
+    wire.delay, wire.loss = 0.2 + mishap.choice, 0.05
+    await asyncio.sleep(mishap.seconds)
+    wire.delay, wire.loss = node.machine.delay, 0
+
+
+async def router(session: Session, node: Node, mishap: Mishap) -> None:
+    """The router reconnects, and has forgotten all connections."""
+    await unplug(session, node, mishap)
+    node.home.forget_flows()
+
+
+async def relay(session: Session, node: Node, mishap: Mishap) -> None:
+    async with session.relay_busy:
+        number, expected = (signal.SIGINT, 0) if mishap.choice < 0.5 else (signal.SIGKILL, -signal.SIGKILL)
+        session.relay.send_signal(number)
+        await until("the bootstrap node exits", lambda: session.relay.poll() is not None, 0.1)
+        expect(session.relay.returncode == expected, f"the bootstrap node exits with {session.relay.returncode}")
+        await asyncio.sleep(mishap.seconds)
+        await session.start_relay()
