@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::inference::evaluator;
 use crate::offline::Offline;
 use crate::store::states;
-use crate::store::validation::{Criterion, LATEST, Metrics, RECORD, Reports};
+use crate::store::validation::{Criterion, LATEST, Metrics, RECORD, Reports, height_of};
 use crate::terminal::output::Output;
 
 /// The tokens on which a state is measured, times its parameters. That takes a few seconds.
@@ -24,8 +24,9 @@ const MAX_TOKENS: u64 = 65_536;
 const MIN_SAMPLES: u64 = 4;
 
 impl Offline {
-    /// Prints how the states compare. Returns the height of the best, or why that is unknown.
-    pub(crate) fn best_height(&self, output: Output) -> Result<Height, String> {
+    /// Prints how the states compare. Returns the height of the best, or why that is unknown. A rollback discards work,
+    /// so it needs more certainty.
+    pub(crate) fn best_height(&self, is_rollback: bool, output: Output) -> Result<Height, String> {
         let recorded = states::best(&self.folder).map(|best| best.height);
         let kept: BTreeSet<Height> = states::older(&self.folder).into_iter().chain(recorded).collect();
         let is_script = self.charter.manifest.model.is_external();
@@ -34,7 +35,7 @@ impl Offline {
         }
         let recorded = recorded.filter(|_| is_script || self.charter.features.validation);
         let found = match recorded.map(|best| (best, self.unmeasured(best, &kept))) {
-            Some((best, None)) => self.compare_recorded(output).map(|()| best),
+            Some((_, None)) => self.compare_recorded(is_rollback, output),
             Some((best, Some(height))) if is_script => Err(format!(
                 "only a script can measure this model, and this peer has no figures from around height {height}. The best that \
                  it knows of is height {best}"
@@ -57,14 +58,23 @@ impl Offline {
         heights.rfind(|height| *height > best.max(measured[0]) && is_far_from(&measured, *height))
     }
 
-    /// Prints the recorded figures. Fails if the best state has displaced a far better one.
-    fn compare_recorded(&self, output: Output) -> Result<(), String> {
-        let (best, latest) = (states::best_reports(&self.folder), RECORD.read(&self.folder).latest);
+    /// Prints the recorded figures, and returns the best height by them. Its state need not have been kept.
+    fn compare_recorded(&self, is_rollback: bool, output: Output) -> Result<Height, String> {
+        let (record, criterion) = (RECORD.read(&self.folder), Criterion::of(&self.charter.manifest));
+        let mut best =
+            std::cmp::max_by_key(states::best_reports(&self.folder), record.best.clone(), height_of);
+        let mut displaced = states::displaced(&self.folder).unwrap_or_default();
+        // It has given way while a site was absent, and nothing has beaten it since.
+        if displaced.keys().eq(best.keys())
+            && height_of(&displaced) >= record.last_arrival()
+            && criterion.is_better(&displaced, &best)
+        {
+            best = std::mem::take(&mut displaced);
+        }
         output.note(match LATEST.read(&self.folder).is_empty() {
             true => "note: no script has validated this model, so its states are compared by this peer's training loss, on different batches:",
             false => "note: the best and the latest validation that this peer has recorded:",
         });
-        let displaced = states::displaced(&self.folder).unwrap_or_default();
         let show = |reports: &Reports, label: &str| {
             let (Some(mean), sites) = (Metrics::mean(reports.values()), reports.len()) else { return };
             let basis = if sites > 1 { format!(", at {sites} sites") } else { String::new() };
@@ -75,16 +85,24 @@ impl Offline {
                 mean.scores(sites)
             ));
         };
-        show(&displaced, "best before more sites took part");
+        show(&displaced, "an earlier best");
         show(&best, "best");
-        show(&latest, "latest");
-        let is_damaged = Criterion::of(&self.charter.manifest).is_far_worse(&best, &displaced);
-        match is_damaged {
-            true => {
-                Err("the best state of all sites is far worse than one that fewer sites have measured".into())
+        show(&record.latest, "latest");
+        if criterion.is_far_worse(&best, &displaced) {
+            let doubt = "the best state is far worse than an earlier one, at the sites that measured both";
+            if is_rollback {
+                return Err(doubt.into());
             }
-            false => Ok(()),
+            output.note(&format!("warning: {doubt}. --height gives that one"));
         }
+        let (height, head) = (height_of(&best).unwrap_or(0), self.state.control.height);
+        if height < head && height_of(&record.latest) == Some(height) {
+            if is_rollback && self.charter.features.validation {
+                return self.measure_all(&[height].into(), output).map_err(|error| error.to_string());
+            }
+            output.note(&format!("  height {head}: not measured yet, and may be better"));
+        }
+        Ok(height)
     }
 
     /// Measures the `kept` states and the head on the same validation samples, and returns the height with the lowest loss.

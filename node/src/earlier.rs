@@ -32,11 +32,15 @@ impl Offline {
     /// Replaces the latest state by an earlier one, if one is chosen.
     pub(crate) fn at(self, choice: Option<Earlier>, output: Output) -> Result<Offline, CommandError> {
         let Some(choice) = choice else { return Ok(self) };
+        self.earlier(choice, false, output)
+    }
+
+    fn earlier(self, choice: Earlier, is_rollback: bool, output: Output) -> Result<Offline, CommandError> {
         let latest = self.state.control.height;
         let height = match choice {
-            Earlier::Best => {
-                self.best_height(output).map_err(|reason| unavailable(&self.folder, &reason, latest))?
-            }
+            Earlier::Best => self
+                .best_height(is_rollback, output)
+                .map_err(|reason| unavailable(&self.folder, &reason, latest))?,
             Earlier::Height(height) => height,
         };
         if matches!(choice, Earlier::Best) && !matches!(Ledger::open(&self.folder), Ok(None)) {
@@ -73,7 +77,7 @@ impl Offline {
     /// The state that a rollback returns to. It fails if the best one is asked for, and that is the latest.
     pub(crate) fn rollback_target(self, choice: Earlier, output: Output) -> Result<Offline, CommandError> {
         let latest = self.state.control.height;
-        let target = self.at(Some(choice), output)?;
+        let target = self.earlier(choice, true, output)?;
         if matches!(choice, Earlier::Best) && target.state.control.height == latest {
             let what =
                 "nothing was changed: the latest state is the best one. Give a height to go back anyway";

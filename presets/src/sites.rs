@@ -29,11 +29,11 @@ pub fn set_method(outline: &mut Manifest, requested: &Requested, corrects_drift:
         return;
     }
     let trained = outline.model.parameters() - outline.extensions().statistics;
-    let mut fragments = 1 + u16::from(outline.statistics_fragment().is_some());
+    let fragments = 1 + u16::from(outline.statistics_fragment().is_some());
     let Method::StreamingDiLoCo(method) = &mut outline.method else { return };
     (method.tau, method.alpha) = (0, 0.0);
     if trained <= MOST_EXACT && requested.overrides.codec.is_none() {
-        (method.codec, method.fragments, fragments) = (Codec::F32, 1, 1);
+        method.codec = Codec::F32;
     }
     if corrects_drift && !requested.adds_noise && trained <= MOST_CORRECTED && outline.may_correct_drift() {
         outline.method.set_fragments(fragments);

@@ -177,9 +177,8 @@ class Member:
                 )
             self.checkpoint.rolled_back_at = rolled_back_at
             self._start_afresh()
-        if self.description["stop_at"] and self._normalization.before_steps(order["progress"][0]):
-            for scale in self._scales:
-                scale.warm_up()
+        if self.description["stop_at"]:
+            self._normalization.before_steps(order["progress"][0], self._scales)
         if "tokens" in order:
             order["tokens"] = torch.empty(order["tokens"], dtype=torch.int32, device="cpu")
             self._fill(order["tokens"])

@@ -14,6 +14,7 @@ from torch import nn
 
 from driftless._errors import logger
 from driftless._group import Group
+from driftless._rates import RateScale
 
 # In standard deviations, as the root mean square over a layer's channels. Sites with mixed rows stay below 0.1.
 _DIFFERENT = 0.2
@@ -25,6 +26,8 @@ _LATEST = 0.25
 _HALF, _RELEASED = 0.5, 0.4
 # A running mean has forgotten its initial value after this many batches times its momentum.
 _SETTLED = 10
+# Without its batches' statistics, a model diverges under SGD's high rates. This is a rate of 0.01 at a momentum of 0.9.
+_SGD_LIMIT = 0.1
 
 
 class _KeptMode:
@@ -58,8 +61,7 @@ class Normalization:
         self._steps += steps
         self._own = [] if self._is_fixed else [layer.running_mean.clone() for layer in self._layers]
 
-    def before_steps(self, progress: float) -> bool:
-        """Returns whether the statistics are fixed from now on, after which the optimizer needs a warm-up."""
+    def before_steps(self, progress: float, scales: Collection[RateScale]) -> None:
         self._measure()
         was_fixed = self._is_fixed
         if progress < _RELEASED:
@@ -73,7 +75,10 @@ class Normalization:
         for layer in self._layers if self._is_fixed else ():
             vars(layer).setdefault("train", _KeptMode(layer))
             layer.training = False
-        return self._is_fixed and not was_fixed
+        for scale in scales:
+            scale.sgd_limit = _SGD_LIMIT if self._is_fixed else None
+            if self._is_fixed and not was_fixed:
+                scale.warm_up()
 
     def forget(self) -> None:
         self._steps, self._own, self._offsets = 0, [], []
@@ -108,5 +113,5 @@ class Normalization:
         self._marker.touch()
         logger.warning(
             "this site's data differ from the others', so its BatchNorm layers use the common statistics from now on, "
-            "as the finished model will; a session with drift_correction=False does not do this"
+            "and SGD's rate is limited to 0.1 * (1 - momentum); a session with drift_correction=False does neither"
         )

@@ -92,6 +92,7 @@ def join(
     parameters = Parameters.of(model, optimizers, unfreeze, local)
     parameters.share(shared_buffers)
     peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
+    peer._noisy_steps = peer.total_steps if adds_noise(optimizer) else None
     return peer._registered(invitation, options)
 
 
@@ -119,6 +120,8 @@ class Peer:
         self._losses: list[torch.Tensor] = []
         self._schedules: list[Schedule] = []
         self._warned: set[str] = set()
+        # With Opacus, the session's steps when this site joined it.
+        self._noisy_steps: int | None = None
         # While the model has the certified weights, this puts the peer's own back.
         self._give_back: Callable[[], None] | None = None
         self._rows, self._first_rates = 0, rates_of(optimizers)
@@ -502,6 +505,11 @@ class Peer:
             self._close(error)
             raise
         self._version = self._parameters.version()
+        if self._noisy_steps and (self.total_steps or 0) > self._noisy_steps:
+            self._warn(
+                f"the session has grown from {self._noisy_steps} to {self.total_steps} steps, so Opacus may spend more "
+                "than you planned; stop this script when its accountant reaches your epsilon"
+            )
         if order is not None:
             if self._shuffle is not None:
                 order["indices"], order["upcoming"] = self._shuffle.replace(order["indices"], order["upcoming"])

@@ -24,6 +24,8 @@ class RateScale:
 
     def __init__(self, optimizer: torch.optim.Optimizer, warms_up: bool) -> None:
         self.factor = 1.0
+        # The most that SGD may move per unit of gradient, with its momentum.
+        self.sgd_limit: float | None = None
         self._steps = 0 if warms_up else WARM_UP_STEPS
         self._rates: list[tuple[dict[str, Any], Any]] = []
         self._hooks = optimizer.register_step_pre_hook(self._scale), optimizer.register_step_post_hook(self._restore)
@@ -38,10 +40,11 @@ class RateScale:
     def _scale(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         self._steps = min(self._steps + 1, WARM_UP_STEPS)
         scale = self.factor * self._steps / WARM_UP_STEPS
-        for group in optimizer.param_groups if scale != 1 else []:
+        limit = self.sgd_limit if isinstance(optimizer, torch.optim.SGD) else None
+        for group in optimizer.param_groups if scale != 1 or limit else []:
             if (rate := group.get("lr")) is not None:
                 self._rates.append((group, rate.clone() if isinstance(rate, torch.Tensor) else rate))
-                _set_rate(group, rate * scale)
+                _set_rate(group, scale * (min(rate, limit * (1 - group["momentum"])) if limit else rate))
 
     def _restore(self, *_: object) -> None:
         while self._rates:

@@ -127,17 +127,20 @@ def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length,
         ({"secure_aggregation": True}, {}, True),
         ({"drift_correction": False}, {}, False),
         ({}, {"privacy_budget": 8}, False),
+        ({"secure_aggregation": True}, {"privacy_budget": 8}, False),
     ],
 )
 def test_a_planted_gradient_leaves_its_site_only_as_the_terms_say(folders, session, last, is_sent):
     planted, usual = torch.tensor([739.25, 154.5, 437.75, 0]), torch.tensor([0, 0, 0, 900.0])
     sites = [vector(4, 1e-4) for _ in folders]
-    peers = open_sites(folders, sites, last, period=4, epochs=None, stop_at=64, equal_weights=True, **session)
-    losses = [lambda model, slope=slope: model[0] @ slope for slope in (usual, usual, planted)]
+    peers = open_sites(folders, sites, last, period=4, epochs=None, stop_at=96, equal_weights=True, **session)
+    losses = [lambda model, slope=slope: model[0] @ slope for slope in (usual, 2 * usual, planted)]
     runs = [in_background(descend, peer, *site, loss) for peer, site, loss in zip(peers, sites, losses, strict=True)]
     gradients = [run.result() for run in runs]
 
-    torch.testing.assert_close(gradients[0][4, :3], is_sent * planted[:3] / 3)
+    torch.testing.assert_close(gradients[0][8, :3], is_sent * planted[:3] / 3)
+    if session and last:
+        assert gradients[0].equal(usual.expand_as(gradients[0])), "the sum would show the second site's gradient"
     stored = b"".join(path.read_bytes() for path in folders[0].rglob("*") if path.is_file())
     assert ((-planted[:3]).numpy().tobytes() in stored) == (not session and not last)
     # Without masks, fixed-point words would show which of the gradients are zero.
@@ -150,9 +153,10 @@ def test_a_planted_gradient_leaves_its_site_only_as_the_terms_say(folders, sessi
 
 @pytest.mark.parametrize("distance", [0, 2])
 def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(folders, distance):
-    models, modes = [nn.BatchNorm1d(2, momentum=0.5) for _ in range(2)], []
-    sites = [(model, torch.optim.SGD(model.parameters(), 0.01)) for model in models]
+    models, modes, rates = [nn.BatchNorm1d(2, momentum=0.5) for _ in range(2)], [], []
+    sites = [(model, torch.optim.SGD(model.parameters(), 0.2)) for model in models]
     peers, batch = open_sites(folders, sites, period=10, epochs=None, stop_at=8 * 60), torch.randn(8, 2)
+    sites[0][1].register_step_post_hook(lambda optimizer, *_: rates.append(optimizer.param_groups[0]["lr"]))
 
     def observed(model):
         modes.append(model.training)
@@ -163,6 +167,7 @@ def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(fold
     descend(peers[0], *sites[0], observed)
     other.result()
     assert modes[:30] == [True] * 30 and modes[40:60] == [not distance] * 20
+    assert rates[59] == pytest.approx(0.1 if distance else 0.2)
     assert models[0].training and "train" not in vars(models[0])
 
 

@@ -96,7 +96,7 @@ def test_a_site_sends_and_logs_metrics_of_ten_records_or_more(folders, samples, 
                 with peer.validate() as report:
                     report(0.625, samples=samples, dice=0.777)
     assert [(entry["loss"], entry["named"]) for entry in command(folders[0], "audit")[-1]["metrics"]] == [
-        (0.625, {"dice": pytest.approx(0.78)})
+        (0.625, {"dice": pytest.approx(0.777)})
     ] * leaves
 
 
@@ -217,6 +217,20 @@ def test_a_best_state_of_one_site_is_kept_when_a_second_site_overrules_it(folder
     assert (peers[0].metrics.sites, peers[0].metrics.since_best) == (2, 0)
     for folder in folders[:2]:
         assert list(folder.glob(f"sessions/*/{heights[0]:08}.state"))
+
+
+def test_a_final_report_on_a_test_set_does_not_choose_the_best_state(folders):
+    model, optimizer = linear()
+    with create(folders[0], model, optimizer, private=True, period=10) as peer:
+        for step, (x, y, _) in enumerate(peer.batches(regression())):
+            if step == 25:
+                with peer.validate() as report:
+                    report(validated := loss_of(model.state_dict()), samples=64)
+            take_step(peer, model, optimizer, x, y)
+        with peer.validate() as report:
+            report(0.0, samples=200)
+    assert peer.metrics.samples == 200
+    assert loss_of(exported(folders[0], "--best")) == pytest.approx(validated)
 
 
 def test_figures_that_are_out_of_date_choose_no_best_state(folders):

@@ -461,7 +461,9 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
             assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
         } else {
             let best = "a622346d853bbb3471b74ad0b8ce176f50fefcd3363e71cb6b588558934e3d54";
-            assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], best);
+            assert_eq!(inputs.run("D", "eval old --height 1 --json").object()["digest"], best);
+            // The stored best state is that one, with a loss of 5.76.
+            assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], digest);
         }
         let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
         // The table's session is open, so its invited successor gains `invited_readers`.

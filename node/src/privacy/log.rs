@@ -45,7 +45,7 @@ pub(crate) enum Logged {
         bytes: u64,
         hash: Option<Hash>,
         noise: bool,
-        /// Whether it includes the mean of the site's gradients.
+        /// Whether it may include the mean of the site's gradients.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         gradient: bool,
     },

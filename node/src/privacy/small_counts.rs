@@ -36,9 +36,12 @@ pub(crate) fn rounded(ratio: f64) -> f64 {
 pub(crate) fn for_other_sites(mut metrics: Metrics, confusion: Option<&[Vec<u64>]>) -> Metrics {
     let Metrics { height, rows, loss, accuracy, balanced_accuracy: _, auc, named: _ } = metrics;
     let counts = |share: f32| [share, 1.0 - share].map(|share| (share * rows as f32).round() as u64);
-    // A named metric may be a share of the rows too. It may also be a small error, of which two decimals would leave nothing.
-    for value in metrics.named.values_mut().filter(|value| counts(**value).into_iter().any(is_small)) {
-        *value = format!("{value:.1e}").parse().unwrap_or_default();
+    // Only a named metric that is a whole number of rows is rounded, since two decimals would leave nothing of a small error.
+    let is_whole = |share: f32| (counts(share)[0] as f32 / rows as f32 - share).abs() <= f32::EPSILON;
+    for value in metrics.named.values_mut() {
+        if is_whole(*value) && counts(*value).into_iter().any(is_small) {
+            *value = rounded((*value).into()) as f32;
+        }
     }
     let Some(accuracy) = accuracy else { return metrics };
     let Some(small) = SmallCounts::of(confusion.unwrap_or(&[counts(accuracy).into()])) else {
@@ -88,16 +91,17 @@ mod tests {
 
     #[test]
     fn the_metrics_of_a_script_are_rounded_if_few_rows_are_wrong() {
-        let metrics = |rows| Metrics {
+        let metrics = |rows: u32| Metrics {
             height: 1,
             rows,
             loss: 0.5,
             accuracy: Some(0.875),
-            named: [("dice".into(), 0.876), ("mae".into(), 12.345), ("mse".into(), 0.012_34)].into(),
+            named: [("error".into(), 3.0 / rows as f32), ("hits".into(), 0.875), ("mse".into(), 0.012_34)]
+                .into(),
             ..Metrics::default()
         };
         let named = |rows| Vec::from_iter(for_other_sites(metrics(rows), None).named.into_values());
-        assert_eq!([named(72), named(1000)], [[0.88, 12.345, 0.012], [0.876, 12.345, 0.012_34]]);
+        assert_eq!([named(72), named(936)], [[0.04, 0.88, 0.012_34], [0.0, 0.875, 0.012_34]]);
         assert_eq!(
             [72, 80].map(|rows| for_other_sites(metrics(rows), None).accuracy),
             [Some(0.88), Some(0.875)]

@@ -72,13 +72,15 @@ pub(crate) fn older(folder: &SessionFolder) -> Vec<Height> {
     numbered(folder.path(), SUFFIX).into_iter().flatten().map(|(height, _)| height).collect()
 }
 
-/// The metrics of the older state with the lowest loss among those that were once the best.
+/// The metrics of an older state that was once the best: the one with the most sites, and then the lowest loss.
 pub(crate) fn displaced(folder: &SessionFolder) -> Option<Reports> {
     let headers =
         older(folder).into_iter().filter_map(|height| Header::read(&older_path(folder, height)).ok());
     let measured = headers
         .filter_map(|(header, _)| Some((Metrics::mean(header.reports.values())?.loss, header.reports)));
-    measured.min_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, reports)| reports)
+    measured
+        .min_by(|one, other| other.1.len().cmp(&one.1.len()).then(one.0.total_cmp(&other.0)))
+        .map(|(_, reports)| reports)
 }
 
 /// The best state, if there is one yet.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::manifest::{Extensions, Manifest};
+use driftless_protocol::agreed::membership::MAX_MEMBERS;
 use driftless_protocol::session::message::Validation;
 use serde::{Deserialize, Serialize};
 
@@ -28,15 +29,30 @@ const MAX_HEIGHTS: usize = 256;
 pub(crate) struct Record {
     /// The sites' reports on the latest one.
     pub latest: Reports,
+    /// Those on the best one, even if it could not be kept.
+    pub best: Reports,
     /// The heights of the latest ones, ascending.
     pub heights: Vec<Height>,
     /// How many have followed the best one.
     pub since_best: u32,
     /// The height at which each site joined for the first time.
-    pub first_joined: BTreeMap<PeerKey, Height>,
+    first_joined: BTreeMap<PeerKey, Height>,
 }
 
 impl Record {
+    /// The height at which the newest of these members joined. One that has only returned is not new.
+    pub(crate) fn newest_arrival(&mut self, joined: &BTreeMap<PeerKey, Height>) -> Height {
+        if self.first_joined.len() > MAX_MEMBERS {
+            self.first_joined.retain(|site, _| joined.contains_key(site));
+        }
+        joined.iter().map(|(site, at)| *self.first_joined.entry(*site).or_insert(*at)).max().unwrap_or(0)
+    }
+
+    /// The height at which a site last joined for the first time.
+    pub(crate) fn last_arrival(&self) -> Option<Height> {
+        self.first_joined.values().copied().max()
+    }
+
     /// Lists a height, and returns whether it is new.
     pub(crate) fn add_height(&mut self, height: Height) -> bool {
         let is_new = self.heights.last() < Some(&height);
@@ -50,7 +66,7 @@ impl Record {
 pub(crate) fn latest_pooled(folder: &SessionFolder) -> Reports {
     let recorded = RECORD.read(folder).latest;
     let mut reports = if recorded.is_empty() { LATEST.read(folder) } else { recorded };
-    let newest = reports.values().map(|metrics| metrics.height).max();
+    let newest = height_of(&reports);
     reports.retain(|_, metrics| Some(metrics.height) == newest);
     reports
 }
@@ -80,6 +96,11 @@ pub(crate) struct Metrics {
 
 /// Metrics by the site that measured them.
 pub(crate) type Reports = BTreeMap<PeerKey, Metrics>;
+
+/// The height of the state that some reports are about.
+pub(crate) fn height_of(reports: &Reports) -> Option<Height> {
+    reports.values().map(|metrics| metrics.height).max()
+}
 
 impl Metrics {
     /// The metrics in a message, if they are possible.
@@ -179,8 +200,21 @@ impl Criterion {
         self.cost(&Metrics::mean(both.map(|(_, metrics)| metrics))?)
     }
 
-    /// Whether a state looks damaged beside another, both at the sites that measured the two and by all their figures.
+    /// Whether a state beats another at the sites that measured both.
+    pub(crate) fn is_better(&self, state: &Reports, other: &Reports) -> bool {
+        self.shared_cost(state, other)
+            .zip(self.shared_cost(other, state))
+            .is_some_and(|(own, other)| own < other)
+    }
+
+    /// Whether a state looks damaged beside another. A score's scale is unknown, so the loss counts too.
     pub(crate) fn is_far_worse(&self, state: &Reports, other: &Reports) -> bool {
+        !self.is_better(state, other)
+            && (self.has_jumped(state, other) || Criterion::default().has_jumped(state, other))
+    }
+
+    /// Whether the cost has jumped both at the sites that measured the two states, and by all their figures.
+    fn has_jumped(&self, state: &Reports, other: &Reports) -> bool {
         let jumps = |from: Option<f32>, to: Option<f32>| {
             from.zip(to).is_some_and(|(from, to)| is_spike(from.into(), to.into()))
         };
@@ -208,3 +242,33 @@ pub(crate) fn is_spike(best: f64, loss: f64) -> bool {
 /// What to do about such a loss.
 pub(crate) const SPIKE_REMEDY: &str =
     "The session's owner can go back with `driftless change --rollback best`";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_shows_in_the_loss_when_a_score_chooses() {
+        let dice = Criterion { name: Some("dice".into()), maximize: true };
+        let at = |loss, score| {
+            let metrics =
+                Metrics { rows: 10, loss, named: [("dice".into(), score)].into(), ..Metrics::default() };
+            Reports::from([(PeerKey([1; 32]), metrics)])
+        };
+        assert_eq!(
+            [0.45, 0.95].map(|score| dice.is_far_worse(&at(0.9, score), &at(0.2, 0.9))),
+            [true, false]
+        );
+    }
+
+    #[test]
+    fn a_site_that_returns_is_not_new_even_after_a_restart() {
+        let ([north, south, west], mut record) =
+            ([1, 2, 3].map(|byte| PeerKey([byte; 32])), Record::default());
+        assert_eq!(record.newest_arrival(&[(north, 0), (south, 2)].into()), 2);
+        assert_eq!(record.newest_arrival(&[(north, 0)].into()), 0);
+        let mut record: Record = serde_json::from_str(&serde_json::to_string(&record).unwrap()).unwrap();
+        assert_eq!(record.newest_arrival(&[(north, 0), (south, 50)].into()), 2);
+        assert_eq!(record.newest_arrival(&[(south, 50), (west, 60)].into()), 60);
+    }
+}

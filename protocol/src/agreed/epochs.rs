@@ -2,7 +2,8 @@
 //!
 //! The manifest's `stop_at` and `epoch_samples` are the creator's estimates, and their ratio E is the number of epochs. A site that
 //! joins after `since` tokens would be through its rows at `since + E * rows`. The end is the mean of those, weighted by the rows
-//! as the updates are, so the model moves as far as with FedAvg's local epochs. A late site cannot move that mean into the past.
+//! as the updates are, so the model moves as far as with FedAvg's local epochs. Where the sites' tokens add up, as with
+//! texts, `since` plays no part.
 
 use super::block::Work;
 use super::charter::Charter;
@@ -16,17 +17,18 @@ impl Charter {
     /// The counted samples of one epoch, once they follow from the sites' rows.
     #[doc(hidden)]
     pub fn pooled_epoch(&self, control: &ControlPage) -> Option<u64> {
-        let ((epoch, end), sites) = (self.estimated_length()?, control.sites());
+        let (epoch, end) = self.estimated_length()?;
+        let sites: Vec<_> = control.sites().iter().filter(|site| site.rows > 0).collect();
         if sites.is_empty() {
             return None;
         }
         // Scripts report distinct rows, which an epoch may repeat. All are taken to repeat them as often as the creator's.
         let creator = self.token_issuer().filter(|_| self.manifest.model.is_external());
         let creator = sites.iter().find(|site| Some(site.key) == creator);
-        let estimated_rows = creator.map_or(epoch, |site| site.rows.max(1).into());
+        let estimated_rows = creator.map_or(epoch, |site| site.rows.into());
         let (mut weight, mut rows, mut missed) = (0_u128, 0_u128, 0_u128);
-        for site in sites {
-            let own = u128::from(site.rows.max(1));
+        for site in &sites {
+            let own = u128::from(site.rows);
             weight += own;
             rows += own * own;
             missed += own * u128::from(site.since);
@@ -58,11 +60,12 @@ impl Charter {
     /// Adds a site's rows to the epoch, before its `work` is counted. An end that the owner has set stays, and so does one
     /// over which a site spreads a record-level privacy budget.
     pub(crate) fn pool_rows(&self, control: &mut ControlPage, site: PeerKey, work: &Work) {
-        if self.features.pooled_epochs.is_some()
-            && control.changed_end().is_none()
-            && !control.declarations().iter().any(|(_, one)| one.noise.is_some_and(|noise| noise.per_record))
-        {
-            control.add_site(site, u32::try_from(work.samples.len()).unwrap_or(u32::MAX));
+        if self.features.pooled_epochs.is_some() && control.changed_end().is_none() {
+            let is_fixed =
+                control.declarations().iter().any(|(_, one)| one.noise.is_some_and(|noise| noise.per_record));
+            let rows = u32::try_from(work.samples.len().max(1)).unwrap_or(u32::MAX);
+            // Listed without rows, it does not count as a late site once that budget has gone.
+            control.add_site(site, if is_fixed { 0 } else { rows });
         }
     }
 }
@@ -158,6 +161,9 @@ mod tests {
         let noise = Some(Noise { per_record: true, epsilon: 1.0_f32.to_bits() });
         protected.1.declare(key(1), Declaration { noise, ..Declaration::default() });
         assert_eq!(count(&mut protected, &[(0, 100), (1, 3000)]), 1000);
+        protected.1.declare(key(1), Declaration::default());
+        protected.1.counted_tokens = 900;
+        assert_eq!(count(&mut protected, &[(0, 100)]), 1000);
     }
 
     #[test]

@@ -74,7 +74,8 @@ class Sites:
         before = self.weights.clone()
         self.optimizer.step()
         if (is_fixed := self.fixed_steps > 0).any():
-            self.weights.lerp_(before, is_fixed * (1 - self.fixed_steps / 20).clamp(min=0))
+            share = min(1, 0.01 / self.optimizer.defaults["lr"]) if isinstance(self.optimizer, torch.optim.SGD) else 1
+            self.weights.lerp_(before, is_fixed * (1 - share * (self.fixed_steps / 20).clamp(max=1)))
             self.fixed_steps += is_fixed
         return gradients
 

@@ -36,6 +36,15 @@ impl Foreground {
         }
     }
 
+    /// Serves the requests again that wait for a running session.
+    pub(super) async fn serve_deferred(&mut self) {
+        let running = self.sessions.values_mut().filter(|hosted| hosted.status().is_some());
+        let requests: Vec<Request> = running.flat_map(|hosted| hosted.deferred.drain(..)).collect();
+        for request in requests {
+            self.serve(request).await;
+        }
+    }
+
     async fn serve_sessions(&mut self, request: Request) {
         let question = request.question.clone();
         let named = question.session.as_deref();
@@ -118,7 +127,14 @@ impl Foreground {
     async fn serve_one(&mut self, session: Hash, mut request: Request) {
         let question = request.question.clone();
         let Some(hosted) = self.sessions.get_mut(&session) else { return };
+        // A later command must not overtake one that waits.
+        let must_wait = !hosted.deferred.is_empty()
+            || hosted.running.iter().any(|running| !running.control.roster().is_restored);
         match (hosted.status(), hosted.held().filter(|_| hosted.is_offline())) {
+            // During a replay, these would be checked against an earlier owner and earlier settings.
+            (Some(_), _) if must_wait && matches!(question.command, Verb::Change | Verb::Revoke) => {
+                return hosted.deferred.push(request);
+            }
             (Some(_), _) => {}
             (None, Some(_))
                 if question.command == Verb::Leave && question.yes && hosted.running.is_none() =>

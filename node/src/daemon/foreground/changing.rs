@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_secs(20);
 /// Checks all changes of the peer `me`, submits them, and returns one answer for each.
 pub(super) async fn change(running: SessionControl, me: PeerKey, question: Question) -> Answer {
     let Question { changes, yes: is_confirmed, interactive, .. } = question;
-    // The session may be restarting, and a rollback has its height from the disk, which may be ahead of the roster.
+    // A rollback has its height from the disk, which may be ahead of the roster.
     let height = changes.iter().find_map(|change| change.rollback()).map_or(0, |rollback| rollback.asked_at);
     running.reaches(WAIT / 4, |roster| roster.head.iter().any(|(_, control)| control.height >= height)).await;
     let (charter, control) = running.roster().head.clone().ok_or("the session is still starting")?;

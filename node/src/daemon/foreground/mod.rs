@@ -252,6 +252,7 @@ impl Foreground {
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 _ = tick.tick() => {
                     self.steer().await;
+                    self.serve_deferred().await;
                     self.report_reach();
                     self.draw();
                 }

@@ -5,10 +5,21 @@
 
 use std::ops::Range;
 
+use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::method::codec::{Codec, CodecError};
 
 /// The least share of its gradient that a site sends. The voters' bound follows the median gradient, which must not vanish.
 const LEAST_SHARE: f64 = 0.25;
+/// A gradient of more than this many times the previous one's length is not sent. Under masks, no voter could bound it.
+const LARGEST_LEAP: f64 = 32.0;
+/// A new member has declared its privacy budget by its first counted update, or within this many blocks.
+const DECLARED_WITHIN: u64 = 30;
+
+/// Whether masks would hide a gradient. A site with a budget adds zeros to the sum, which might leave a single gradient in it.
+pub(super) fn masks_hide_gradients(control: &ControlPage) -> bool {
+    control.declarations().iter().all(|(_, one)| one.noise.is_none())
+        && control.members.iter().all(|one| one.counted > 0 || control.height > one.joined + DECLARED_WITHIN)
+}
 
 /// What a site remembers between rounds. After a restart it trains one round without a correction.
 #[derive(Debug, Default)]
@@ -29,10 +40,15 @@ impl Drift {
         noise: u64,
     ) -> Result<Vec<u8>, CodecError> {
         let (mut values, mut bytes) = (vec![0.0; common.len()], Vec::new());
-        let is_usable = (dot(&gradient, &gradient) as f32).is_normal();
+        let square = dot(&gradient, &gradient);
+        let is_finite = (square as f32).is_normal();
+        let bound = self.previous.as_deref().map(|previous| LARGEST_LEAP.powi(2) * dot(previous, previous));
+        let is_usable = is_finite && bound.is_none_or(|bound| square <= bound);
         if is_usable {
             let share = self.previous.as_deref().map_or(1.0, |previous| damping(previous, &gradient));
             values = common.iter().zip(&gradient).map(|(common, own)| common - share * own).collect();
+        }
+        if is_finite {
             self.previous = Some(gradient);
         }
         codec.encode(&values, noise, &mut bytes)?;
@@ -94,8 +110,8 @@ mod tests {
     #[test]
     fn a_gradient_counts_as_far_as_it_repeats() {
         let mut drift = Drift::default();
-        let gradients = [[4.0, 0.0], [8.0, 0.0], [3.0, 4.0], [-3.0, -4.0], [f32::NAN, 1.0]];
-        let expected = [-4.0, -8.0, -3.0 * 0.6_f32.sqrt(), 0.75, 0.0];
+        let gradients = [[4.0, 0.0], [8.0, 0.0], [3.0, 4.0], [-3.0, -4.0], [f32::NAN, 1.0], [1e8, 0.0]];
+        let expected = [-4.0, -8.0, -3.0 * 0.6_f32.sqrt(), 0.75, 0.0, 0.0];
         for (gradient, expected) in gradients.into_iter().zip(expected) {
             assert!((round(&mut drift, gradient, Codec::F32)[0] - expected).abs() < 1e-6, "{gradient:?}");
         }

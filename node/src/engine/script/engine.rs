@@ -294,7 +294,7 @@ impl Engine for ScriptEngine {
             return encoded_difference(self, ranges, outer, codec, noise);
         };
         let (script, mut gradient) = (self.script(0)?, vec![0.0_f32; gradients.len()]);
-        if corrects_drift(&script) {
+        if corrects_drift(&script) && self.port.outlook().allows_gradient {
             self.call(
                 &script,
                 &json!({ "command": "gradient" }),

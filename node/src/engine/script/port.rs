@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::WeakSender;
 
 use super::Description;
+use super::drift::masks_hide_gradients;
 use super::length::Length;
 use super::loopback::Loopback;
 use super::validation::Validated;
@@ -82,6 +83,8 @@ pub(super) struct Outlook {
     /// The leased positions that probably come next.
     pub upcoming: Vec<u64>,
     pub length: Length,
+    /// Whether an update may include this site's gradient.
+    pub allows_gradient: bool,
     /// The latest certified state, until the command has taken it.
     pub state: Option<State>,
 }
@@ -228,7 +231,8 @@ impl ScriptPort {
         let samples_per_step = session.samples_per_step();
         let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
         let (upcoming, state) = (session.upcoming_samples(wanted), Some(session.state().clone()));
-        *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, length, state };
+        let allows_gradient = !charter.is_masked() || masks_hide_gradients(&session.state().control);
+        *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, length, allows_gradient, state };
     }
 
     /// What the script has done besides training.

@@ -30,14 +30,17 @@ pub(super) struct Candidates {
     recent: VecDeque<State>,
     /// The last one that was taken. A late report opens it again.
     taken: (Height, Reports),
-}
-
-/// Whether something that last happened at the height `last` is no longer expected at `height`. Scripts validate at any interval.
-pub(super) fn has_lapsed(last: Height, height: Height) -> bool {
-    height > last.saturating_mul(4).saturating_add(16)
+    /// The height of each site's latest report, and how far that was from the one before.
+    intervals: BTreeMap<PeerKey, (Height, u64)>,
 }
 
 impl Candidates {
+    /// Whether reports that last came at the height `last` are no longer expected at `height`: after three of the longest interval.
+    pub(super) fn has_lapsed(&self, last: Height, height: Height) -> bool {
+        let longest = self.intervals.values().map(|(_, interval)| *interval).max().unwrap_or(0);
+        height.saturating_sub(last) > 3 * longest + MAX_STATES
+    }
+
     /// Holds on to the head for a while.
     pub(super) fn remember(&mut self, head: &State) {
         if self.recent.back().is_none_or(|last| last.control.height != head.control.height) {
@@ -51,6 +54,7 @@ impl Candidates {
     /// Finds the states that other sites have reported on, and drops those from before a rollback.
     pub(super) fn follow(&mut self, head: &State) {
         self.waiting.retain(|height, _| !was_rolled_back(&head.control, *height));
+        self.intervals.retain(|site, _| head.control.member(site).is_some());
         for state in &self.recent {
             if let Some(candidate) = self.waiting.get_mut(&state.control.height) {
                 candidate.state.get_or_insert_with(|| state.clone());
@@ -60,6 +64,10 @@ impl Candidates {
 
     /// Adds a report. This peer's own comes with its `state`.
     pub(super) fn add(&mut self, site: PeerKey, metrics: Metrics, state: Option<State>, head: Height) {
+        let interval = self.intervals.entry(site).or_default();
+        if (interval.0 + 1..=head + MAX_AHEAD).contains(&metrics.height) {
+            *interval = (metrics.height, metrics.height - interval.0);
+        }
         let (taken, known) = &self.taken;
         let is_late = metrics.height == *taken;
         let is_repeated = is_late && state.is_none() && known.get(&site) == Some(&metrics);
@@ -93,7 +101,7 @@ impl Candidates {
         let mut reached = self.waiting.range(..=head.control.height);
         let (height, newer) = (*reached.next()?.0, reached.count() as u64);
         let is_awaited = |site: &PeerKey| match latest.get(site) {
-            Some(last) if !has_lapsed(last.height, height) => last.height < height,
+            Some(last) if !self.has_lapsed(last.height, height) => last.height < height,
             _ => newer == 0,
         };
         if sites.iter().any(is_awaited)
@@ -102,5 +110,19 @@ impl Candidates {
             return None;
         }
         self.waiting.pop_first().inspect(|(_, candidate)| self.taken = (height, candidate.reports.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_site_is_awaited_for_three_intervals_however_long_the_chain_is() {
+        let mut candidates = Candidates::default();
+        for (site, height) in [(1, 990), (1, 1000), (2, 999), (2, 1000)] {
+            candidates.add(PeerKey([site; 32]), Metrics { height, ..Metrics::default() }, None, 1000);
+        }
+        assert_eq!([1030, 1050].map(|height| candidates.has_lapsed(1000, height)), [false, true]);
     }
 }

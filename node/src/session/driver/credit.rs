@@ -32,6 +32,8 @@ pub(crate) struct Roster {
     pub paths: BTreeMap<PeerKey, Route>,
     /// The charter and the head's control page, once the driver runs.
     pub head: Option<(Arc<Charter>, Control)>,
+    /// Whether the head is the last stored block. After a start, it is an earlier one for a while.
+    pub is_restored: bool,
     /// This peer's changes that wait for a block.
     pub pending: Vec<Change>,
 }
@@ -168,6 +170,7 @@ impl Driver {
             connected,
             paths: self.parts.plane.routes(),
             head,
+            is_restored: self.session.state().control.height == self.session.chain_end(),
             pending: self.pending_changes(),
         });
     }

@@ -1,6 +1,6 @@
 //! Compares the validation metrics of successive states, and detects when they no longer improve.
 
-use crate::store::validation::{Criterion, Reports};
+use crate::store::validation::{Criterion, Reports, height_of};
 
 /// Training has converged after this many validations without a gain ...
 const PATIENCE: u32 = 8;
@@ -11,7 +11,7 @@ const GAIN: (f32, f32) = (1e-3, 1e-4);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Better,
-    /// It becomes the best without being better, because the other does not speak for all sites.
+    /// It becomes the best, but other sites have measured the two, so the other one is worth keeping.
     Displaces,
     Worse,
     /// It is so much worse that it is probably damaged.
@@ -23,37 +23,46 @@ pub(super) struct Plateau {
     criterion: Criterion,
     /// The metrics of the best state so far.
     best: Reports,
+    /// Those of an earlier best state that more sites have measured, if there is one.
+    wider: Reports,
     /// The validations since the last gain.
     stale: u32,
 }
 
 impl Plateau {
-    pub(super) fn after(best: Reports, criterion: Criterion) -> Plateau {
-        Plateau { criterion, best, stale: 0 }
+    pub(super) fn after(best: Reports, displaced: Option<Reports>, criterion: Criterion) -> Plateau {
+        let wider = displaced.filter(|displaced| displaced.len() > best.len()).unwrap_or_default();
+        Plateau { criterion, best, wider, stale: 0 }
     }
 
     /// Judges a state, unless its reports lack the criterion. Only sites that measured both states count, so a lost report
     /// changes nothing. A best state from before the height `since` is replaced in any case, and one that some of these sites have
     /// not measured is replaced unless this one is damaged. A state that is not `is_new` is offered again, with more reports.
     pub(super) fn offer(&mut self, reports: &Reports, since: u64, is_new: bool) -> Option<Verdict> {
-        let Plateau { criterion, best, stale } = self;
+        let Plateau { criterion, best, wider, stale } = self;
         criterion.shared_cost(reports, reports)?;
-        let height = |reports: &Reports| reports.values().next().map(|metrics| metrics.height);
         let costs = criterion.shared_cost(best, reports).zip(criterion.shared_cost(reports, best));
-        let is_outdated = costs.is_none() || height(best) < Some(since);
+        let is_outdated = costs.is_none() || height_of(best) < Some(since);
         let is_wider = reports.len() > best.len();
+        let is_narrower = best.keys().any(|site| !reports.contains_key(site));
+        // While a site is absent, the model drifts towards the others, whose figures then flatter it.
+        let healthy = if is_wider && !wider.is_empty() { &*wider } else { &*best };
         let verdict = match costs {
-            _ if best.is_empty() || height(best) == height(reports) => Verdict::Better,
+            _ if best.is_empty() || height_of(best) == height_of(reports) => Verdict::Better,
+            Some((before, now)) if now < before && is_narrower => Verdict::Displaces,
             Some((before, now)) if now < before => Verdict::Better,
             _ if is_outdated => Verdict::Displaces,
-            _ if criterion.is_far_worse(reports, best) => Verdict::Damaged,
+            _ if criterion.is_far_worse(reports, healthy) => Verdict::Damaged,
             _ if is_wider => Verdict::Displaces,
             _ => Verdict::Worse,
         };
         let has_gained = costs.is_some_and(|(before, now)| before - now > (GAIN.0 * now).max(GAIN.1));
         *stale = if has_gained || is_outdated { 0 } else { *stale + u32::from(is_new) };
         if let Verdict::Better | Verdict::Displaces = verdict {
-            best.clone_from(reports);
+            let before = std::mem::replace(best, reports.clone());
+            if best.len() >= wider.len() {
+                *wider = if before.len() > best.len() { before } else { Reports::new() };
+            }
         }
         Some(verdict)
     }
@@ -95,9 +104,22 @@ mod tests {
     }
 
     #[test]
+    fn a_state_that_has_drifted_during_an_absence_neither_destroys_the_best_nor_outlasts_the_return() {
+        let mut plateau = Plateau::after(reports(1, &[(10, 0.8), (90, 0.4)]), None, Criterion::default());
+        assert_eq!(plateau.offer(&reports(2, &[(10, 0.1)]), 0, true), Some(Displaces));
+        assert_eq!(plateau.offer(&reports(3, &[(10, 0.05)]), 0, true), Some(Better));
+        assert_eq!(plateau.offer(&reports(4, &[(10, 2.0), (90, 2.0)]), 0, true), Some(Damaged));
+        assert_eq!(plateau.offer(&reports(5, &[(10, 0.7), (90, 0.45)]), 0, true), Some(Displaces));
+    }
+
+    #[test]
     fn more_sites_overrule_fewer_unless_their_state_is_damaged() {
         let verdict = |alone, both: &[(u8, f32)]| {
-            Plateau::after(reports(1, &[(10, alone)]), Criterion::default()).offer(&reports(2, both), 0, true)
+            Plateau::after(reports(1, &[(10, alone)]), None, Criterion::default()).offer(
+                &reports(2, both),
+                0,
+                true,
+            )
         };
         assert_eq!(verdict(0.7, &[(10, 2.0), (90, 0.3)]), Some(Displaces));
         assert_eq!(verdict(0.13, &[(10, 0.69), (90, 0.69)]), Some(Damaged));

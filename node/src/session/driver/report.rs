@@ -288,6 +288,9 @@ impl Driver {
 
     /// Updates the status if something changed and the last update is old enough.
     pub(super) fn report_status(&mut self) {
+        if !self.parts.roster.borrow().is_restored {
+            self.publish_roster();
+        }
         let fresh = self.reporter.last.is_some_and(|last| last.elapsed() < STATUS_EVERY);
         if self.ended.is_none() && (fresh || !self.reporter.stale) {
             return;

@@ -7,12 +7,12 @@ use std::sync::PoisonError;
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::{Change, Height};
-use driftless_protocol::agreed::membership::{ControlPage, MAX_MEMBERS};
+use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
 use driftless_protocol::session::message::Validation;
 
-use super::candidates::{Candidate, Candidates, has_lapsed};
+use super::candidates::{Candidate, Candidates};
 use super::kept_states::{has_untried_rate, was_rolled_back};
 use super::plateau::{Plateau, Verdict};
 use super::{Driver, OwnerRequest, Parts};
@@ -44,7 +44,7 @@ impl Validating {
         // Until a script validates, the best state is chosen by the training loss.
         let is_validated = charter.features.validation || !latest.is_empty();
         let best = if is_validated { states::best_reports(folder) } else { Reports::new() };
-        let plateau = Plateau::after(best, Criterion::of(&charter.manifest));
+        let plateau = Plateau::after(best, states::displaced(folder), Criterion::of(&charter.manifest));
         Validating {
             tokens: None,
             latest,
@@ -52,20 +52,6 @@ impl Validating {
             record: RECORD.read(folder),
             plateau,
         }
-    }
-
-    /// The height at which the newest member joined. A site that has returned is not new.
-    fn newest_arrival(&mut self, control: &ControlPage) -> Height {
-        let known = &mut self.record.first_joined;
-        if known.len() > MAX_MEMBERS {
-            known.retain(|site, _| control.member(site).is_some());
-        }
-        control
-            .members
-            .iter()
-            .map(|member| *known.entry(member.key).or_insert(member.joined))
-            .max()
-            .unwrap_or(0)
     }
 }
 
@@ -214,10 +200,28 @@ impl Driver {
     async fn judge(&mut self, height: Height, Candidate { state, reports }: Candidate) {
         let control = &self.session.state().control;
         let is_last = height == control.height && self.has_finished(control);
+        let Validating { record, candidates, .. } = &self.validating;
+        let missing =
+            record.latest.iter().find(|(site, _)| !reports.contains_key(*site) && is_present(control, site));
         // Otherwise the site that validates most often would decide alone.
-        let is_partial = self.validating.record.latest.iter().any(|(site, last)| {
-            !reports.contains_key(site) && is_present(control, site) && !has_lapsed(last.height, height)
-        });
+        let is_partial = missing.is_some_and(|(_, last)| !candidates.has_lapsed(last.height, height));
+        // After its loop, a script may report on a test set.
+        let is_script = self.parts.charter.manifest.model.is_external();
+        let has_other_rows = is_script
+            && is_last
+            && reports
+                .iter()
+                .any(|(site, now)| record.best.get(site).is_some_and(|best| best.rows != now.rows));
+        let warning = match missing.filter(|_| is_script).map(|(site, _)| site.short()) {
+            Some(site) if is_partial => Some(format!(
+                "site {site} has not validated the final model, so that cannot be the best state"
+            )),
+            Some(site) => Some(format!("site {site} no longer validates, so the metrics leave it out")),
+            None => has_other_rows.then(|| {
+                "the final metrics cover other samples than the best state's, so they are not compared".into()
+            }),
+        };
+        let is_settled = is_last || !has_untried_rate(state.as_ref().map_or(control, |state| &state.control));
         let Some(mean) = Metrics::mean(reports.values()).filter(|_| !is_partial || is_last) else { return };
         let (record, sites) = (&mut self.validating.record, reports.len());
         if record.heights.last().is_some_and(|last| was_rolled_back(control, *last)) {
@@ -225,10 +229,11 @@ impl Driver {
         }
         let is_new = record.add_height(height);
         record.latest.clone_from(&reports);
-        if let Some(state) =
-            state.filter(|state| !is_partial && (is_last || !has_untried_rate(&state.control)))
-        {
+        if is_settled && !is_partial && !has_other_rows {
             self.keep_if_best(state, reports, is_new).await;
+        }
+        if let Some(warning) = warning {
+            self.report(Event::Warning(warning)).await;
         }
         self.store_validation().await;
         self.pass_metrics_to_script();
@@ -240,14 +245,27 @@ impl Driver {
     }
 
     /// Keeps a state if it is the best so far. One that `is_new` has not been compared before.
-    async fn keep_if_best(&mut self, state: State, reports: Reports, is_new: bool) {
+    async fn keep_if_best(&mut self, state: Option<State>, reports: Reports, is_new: bool) {
+        let control = &state.as_ref().unwrap_or(self.session.state()).control;
         // A model from before the newest site joined has not seen its rows.
-        let since = if self.pools_metrics() { self.validating.newest_arrival(&state.control) } else { 0 };
+        let members = control.members.iter().map(|member| (member.key, member.joined)).collect();
+        let since = if self.pools_metrics() { self.validating.record.newest_arrival(&members) } else { 0 };
         let Some(verdict) = self.validating.plateau.offer(&reports, since, is_new) else { return };
         if let Verdict::Better | Verdict::Displaces = verdict {
             self.validating.record.since_best = 0;
-            self.keep_best(state, reports, verdict == Verdict::Displaces);
-        } else {
+            self.validating.record.best.clone_from(&reports);
+            // A script's final report may be about other rows of the same number.
+            let is_final = self.parts.charter.manifest.model.is_external() && self.has_finished(control);
+            if let Some(state) = state {
+                self.keep_best(state, reports, verdict == Verdict::Displaces || is_final && is_new);
+            }
+        } else if self
+            .validating
+            .record
+            .best
+            .keys()
+            .all(|site| control.member(site).is_none() || is_present(control, site))
+        {
             self.validating.record.since_best += u32::from(is_new);
         }
         // A table's model is small, and after damage the best state is about to be needed.

@@ -101,7 +101,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     );
     lines.extend((record.gradients > 0).then(|| {
         format!(
-            "{} of the updates include the mean of this site's gradients, for the drift correction.",
+            "{} of the updates may include the mean of this site's gradients, for the drift correction.",
             record.gradients
         )
     }));

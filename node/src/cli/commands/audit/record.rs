@@ -59,7 +59,7 @@ pub(super) struct Gap {
 /// Everything that is known to have left a site.
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// The number of updates that include a gradient.
+    /// The number of updates that may include a gradient.
     pub gradients: u64,
     pub updates: Vec<Update>,
     pub metrics: Vec<Sent<SentMetrics>>,

@@ -11,7 +11,7 @@ use crate::privacy::log::{Logbook, Logged};
 use crate::store::validation::{Metrics, latest_pooled, reports_at};
 use crate::store::{Folder, SessionFolder};
 
-/// The mean of what at least two sites have sent about one state. The figures of a single site are its own to publish.
+/// The mean of what at least two sites have sent about one state.
 #[derive(Serialize)]
 pub(super) struct Pooled {
     #[serde(flatten)]
