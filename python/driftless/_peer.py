@@ -61,7 +61,7 @@ def create(
     # A callback states its epochs in samples. Opacus fits its noise to the length, which therefore must not grow.
     pools_epochs = options.pop("_counts_epochs", epochs is not None) and not adds_noise(optimizer)
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
-    options.setdefault("no_drift_correction", not drift_correction)
+    options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
     return peer._registered(name, options)

@@ -166,6 +166,7 @@ const SAMPLES: &[&str] = &[
     "--group-size 2",
     "--outer-learning-rate 0.5",
     "--outer-momentum 0.25",
+    "--no-drift-correction",
     "--maximize dice",
     "--minimize error",
     "--patience 3",

@@ -226,7 +226,7 @@ pub(crate) struct Options {
     #[arg(help_heading = "Training scripts", long, value_name = "MU", requires = "tensors")]
     pub outer_momentum: Option<f32>,
     /// Do not correct the drift of sites whose data differ. Their updates then include no gradient.
-    #[arg(help_heading = "Training scripts", long, requires = "tensors")]
+    #[arg(help_heading = "Training scripts", long, requires_all = ["tensors", "private"])]
     pub no_drift_correction: bool,
     /// The best state has the highest value of this metric that the scripts report, instead of the lowest loss.
     #[arg(
