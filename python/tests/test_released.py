@@ -105,7 +105,8 @@ def test_the_signatures_of_14da2612_gain_only_optional_parameters(name):
     for at, old in enumerate(before.values()):
         assert now[old.name].kind == old.kind and old.default in (old.empty, now[old.name].default)
         assert old.kind != old.POSITIONAL_OR_KEYWORD or list(now)[at] == old.name
-    assert all(new.default is not new.empty for new in now.values() if new.name not in before)
+    added = (new for new in now.values() if new.name not in before)
+    assert all(new.default is not new.empty or new.kind == new.VAR_KEYWORD for new in added)
 
 
 def test_the_names_of_14da2612():
