@@ -17,6 +17,8 @@ use crate::terminal::report::short;
 
 /// How long the answer waits for the blocks.
 const WAIT: Duration = Duration::from_secs(20);
+const UNREAD: &str = "the session is held up, probably by a full disk, and has not stored this change yet. Repeat the command if \
+                      the node restarts before `driftless status` shows it";
 
 /// Checks all changes of the peer `me`, submits them, and returns one answer for each.
 pub(super) async fn change(running: SessionControl, me: PeerKey, question: Question) -> Answer {
@@ -41,10 +43,11 @@ pub(super) async fn change(running: SessionControl, me: PeerKey, question: Quest
     let is_settled =
         |roster: &Roster| changes.iter().all(|change| height_of(roster, &control, *change).is_some());
     running.reaches(WAIT, is_settled).await;
-    let roster = running.roster();
+    let (is_unread, roster) = (running.has_unread_requests(), running.roster());
     let answer = |change: &Change| {
         let height = height_of(&roster, &control, *change);
-        if height.is_none() && !roster.pending.contains(change) {
+        let is_unknown = height.is_none() && !roster.pending.contains(change);
+        if is_unknown && !is_unread {
             return Err(format!(
                 "not in effect: {change}. Either a later command has replaced this change, or the session has not \
                  accepted it and `driftless status` shows why"
@@ -53,7 +56,8 @@ pub(super) async fn change(running: SessionControl, me: PeerKey, question: Quest
         let mut object = json!(change);
         (object["session"], object["command"]) = (short(charter.session).into(), json!(Verb::Change));
         (object["height"], object["in_effect"]) = (height.into(), height.is_some().into());
-        object["warning"] = doubt(change).into();
+        let warnings = doubt(change).into_iter().chain(is_unknown.then(|| UNREAD.into()));
+        object["warning"] = warnings.reduce(|first, second| format!("{first}; {second}")).into();
         Ok(object)
     };
     changes.iter().map(answer).collect()

@@ -57,6 +57,11 @@ impl SessionControl {
         self.owner.send(request).await.map_err(|_| "the session has stopped")
     }
 
+    /// Whether a request still waits for the session, as it does while the disk is full.
+    pub(crate) fn has_unread_requests(&self) -> bool {
+        !self.owner.is_closed() && self.owner.capacity() < self.owner.max_capacity()
+    }
+
     /// Waits until the roster meets a condition, the time is over or the session ends. Returns whether it does.
     pub(crate) async fn reaches(&self, within: Duration, condition: impl FnMut(&Roster) -> bool) -> bool {
         let mut roster = self.roster.clone();
