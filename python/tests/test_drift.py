@@ -91,7 +91,9 @@ def vector(length, rate):
     return model, torch.optim.SGD(model.parameters(), rate)
 
 
-@pytest.mark.parametrize(("length", "options"), [(5000, {}), (3, {"secure_aggregation": True})])
+@pytest.mark.parametrize(
+    ("length", "options"), [(5000, {}), pytest.param(3, {"secure_aggregation": True}, marks=pytest.mark.long)]
+)
 def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length, options):
     # FedAvg's rounds would end at 0.45 for these curvatures, centres and rows. The pooled loss has its minimum at 1.
     bowls = [(1, -2, 200), (1, -1, 100), (8, 2, 100)]
