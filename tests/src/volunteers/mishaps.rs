@@ -119,6 +119,10 @@ fn a_new_owner_resets_the_voters_after_a_restart_and_its_pending_changes_apply_t
     let pending = || status(&owner)["pending_changes"].take();
     let _unanswered = owner.starts("change --resume --period 5 --learning-rate 5000%");
     eventually("pending changes", || (pending()[2]["change"] == "resume").then_some(()));
+    eventually("the state from before the high rate", || {
+        let status = status(&owner);
+        status["kept_heights"].as_array()?.contains(&status["height"]).then_some(())
+    });
     assert_eq!(owner.objects("change --learning-rate 100%")[0]["in_effect"], true);
     assert_eq!(pending(), json!([{ "change": "period", "value": 5 }, { "change": "resume" }]));
     second.signal(libc::SIGKILL);

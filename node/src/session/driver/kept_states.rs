@@ -78,6 +78,16 @@ pub(super) fn has_untried_rate(control: &ControlPage) -> bool {
     since_new_rate.last().is_some_and(|(height, _)| is_recent(*height) || control.is_paused())
 }
 
+/// Whether this change takes the learning rate above the session's own.
+fn is_high_rate(change: &Change) -> bool {
+    matches!(change, Change::LearningRate(rate) if *rate > Change::WHOLE_RATE)
+}
+
+/// The height of the latest such change, or zero.
+fn high_rate_at(control: &ControlPage) -> Height {
+    control.changes().iter().rfind(|(_, change)| is_high_rate(change)).map_or(0, |(height, _)| *height)
+}
+
 /// Whether there has been a rollback after this height.
 pub(super) fn was_rolled_back(control: &ControlPage, height: Height) -> bool {
     control.changes().iter().any(|(at, change)| *at > height && change.rollback().is_some())
@@ -108,9 +118,11 @@ impl Driver {
             return;
         }
         if displaces {
-            let bytes = bytes_of(&state);
+            let (bytes, raised) = (bytes_of(&state), high_rate_at(&self.session.state().control));
             self.write_best();
-            self.write_state(move |writer| writer.demote_best().and_then(|()| thin_out(writer, bytes)));
+            self.write_state(move |writer| {
+                writer.demote_best().and_then(|()| thin_out(writer, bytes, raised))
+            });
         }
         (self.kept.unwritten, self.kept.is_saving_up) = (Some((state, reports)), false);
     }
@@ -187,10 +199,22 @@ impl Driver {
         }
         (self.kept.latest, self.kept.latest_tokens, self.kept.losses) =
             ((height, Instant::now()), Some(tokens), (0.0, 0));
+        self.keep_head(high_rate_at(&self.session.state().control));
+    }
+
+    /// Keeps the head, whatever the budget of writes, if the owner asks for a learning rate that may ruin it.
+    pub(super) fn keep_before(&mut self, changes: &[Change]) {
+        let height = self.session.state().control.height;
+        if changes.iter().any(is_high_rate) && height > self.kept.latest.0 && self.would_keep_head() {
+            self.keep_head(height + 1);
+        }
+    }
+
+    fn keep_head(&mut self, raised: Height) {
         let state = self.session.state().clone();
         self.write_state(move |writer| {
             writer.keep_older(&state)?;
-            thin_out(writer, bytes_of(&state))
+            thin_out(writer, bytes_of(&state), raised)
         });
     }
 
@@ -257,11 +281,15 @@ fn older_states(bytes: u64) -> usize {
     (4_000_000_000 / bytes.max(1)).clamp(1, 4) as usize
 }
 
-/// Deletes an older state of this size if there are too many. The best displaced one stays, and does not count.
-fn thin_out(writer: &StateWriter, bytes: u64) -> Result<(), StoreError> {
+/// Deletes an older state of this size if there are too many. Two stay, and do not count: the best displaced one, and the
+/// last one before the height at which the learning rate was `raised`.
+fn thin_out(writer: &StateWriter, bytes: u64, raised: Height) -> Result<(), StoreError> {
     let displaced = states::displaced(&writer.folder).unwrap_or_default();
     let mut heights = states::older(&writer.folder);
-    heights.retain(|height| displaced.values().all(|metrics| metrics.height != *height));
+    let undamaged = heights.iter().copied().rfind(|height| *height < raised);
+    heights.retain(|height| {
+        Some(*height) != undamaged && displaced.values().all(|metrics| metrics.height != *height)
+    });
     let surplus = least_useful(&heights).filter(|_| heights.len() > older_states(bytes));
     surplus.map_or(Ok(()), |height| writer.remove_older(height))
 }

@@ -27,6 +27,7 @@ impl Driver {
     pub(super) fn owner_request(&mut self, request: OwnerRequest) {
         match request {
             OwnerRequest::Changes(changes) => {
+                self.keep_before(&changes);
                 self.session.handle_extended(self.now(), ExtendedInput::Changes(changes))
             }
             OwnerRequest::Reset(chosen, answer) => {
