@@ -6,7 +6,11 @@ from dataclasses import dataclass
 from functools import partial
 
 import engine_checks as engines
+import gpu_start
 import long_checks as checks
+import macos_check
+import method_peers
+import one_byte_tuning
 import readme_worth
 import real_sessions as sessions
 from builds import RELEASES, released_program
@@ -128,6 +132,9 @@ SIMULATIONS = {
         "points of the counted share.",
         checks.nights,
     ),
+    "hundred-clients": Part(
+        "100 simulated clients on 60,000 images take under 1.5 GB.", checks.hundred_clients, FASHION_MNIST
+    ),
     "four-liars": Part("Every liar is banned before the session ends, and no honest peer.", checks.four_liars),
     **{
         f"honest-members/{task}": Part(
@@ -161,8 +168,22 @@ STREAMING = {
     **{name: f"streaming-{name}-e3m0,streaming-{name}-f32" for name in ("2-h30", "2-h15", "4-h30", "4-h15")},
 }
 PAPERS = {
+    **{
+        f"method-peers/{method}": Part(
+            "In equal time, four peers beat one. With shared data, three slow or late ones cost at most 5%.",
+            partial(method_peers.check, method),
+        )
+        for method in method_peers.TASKS
+    },
     "digits": Part("Accuracies are within 0.015 of an independent reference.", table("digits")),
     "one-byte": Part("The accuracy is at least 0.94 with SPSA, and 0.95 with FZOO.", table("one-byte")),
+    **{
+        f"one-byte-tuning/{method}": Part(
+            "Four real nodes lower the held-out loss of distilgpt2 by at least 1. It downloads the model.",
+            partial(one_byte_tuning.distilgpt2, method),
+        )
+        for method in one_byte_tuning.TOKENS
+    },
     "ef21": Part(
         "Rounds are within 2%, and ratios of step sizes within 3% to 5%, of an independent reference.", table("ef21")
     ),
@@ -400,6 +421,18 @@ SITES = {
 
 SCRIPTS = {
     "python": Part("The slower Python examples work.", checks.python_examples),
+    "simulated-script/failures": Part(
+        "The image classifier reaches 95% as 16 simulated peers with power cuts, with one digest for each seed.",
+        partial(checks.simulated_script, "failures", "^first: {cuts} power cuts, accuracy {accuracy}%"),
+    ),
+    "simulated-script/agreement": Part(
+        "As four simulated peers, the image classifier's loss and bytes are within 10% of those of real processes.",
+        partial(checks.simulated_script, "agreement", "^(.+): simulated {simulated}, real {real},"),
+    ),
+    "simulated-script/cpu": Part(
+        "Simulating the image classifier takes at most 1.3 times the CPU time of its steps and imports.",
+        partial(checks.simulated_script, "cpu", r"^(\d+ peers): .* ratio {ratio}"),
+    ),
     **{
         f"script-peers/{task}": Part(
             "As a mean over seeds, four scripts are worth 80% of DDP.",
@@ -459,8 +492,21 @@ ENGINES = {
         "apt-get",
         build_unit_tests,
     ),
+    "gpu-start": Part(
+        "A first start of GPT-2 within 5,200 MiB compiles no pipeline twice, and a second start tunes nothing.",
+        gpu_start.starts,
+    ),
+    "gpu-memory": Part(
+        "With a GPU that shares its memory, a node stays within its limit, and within 15% above the stated figure.",
+        gpu_start.memory,
+    ),
     "gpu-lora": Part("A LoRA step takes at most 0.8 of a full step's time.", engines.gpu_lora),
     "pytorch-speed": Part("One thread is no slower than PyTorch. It downloads SmolLM2.", engines.against_pytorch),
+    "pytorch-session": Part(
+        "On a CPU without bfloat16, a default session through PyTorch has at least half of the built-in engine's "
+        "speed, and ends at its loss.",
+        engines.session_through_pytorch,
+    ),
     "threads": Part(
         "Two threads are 1.8 times as fast as one, and task times predict 10 times on 16 cores.",
         engines.threads,
@@ -475,6 +521,7 @@ PACKAGING = {
         partial(run, "cargo deny check bans licenses sources", folder=ROOT),
         "cargo-deny",
     ),
+    "macos": Part("The workspace and its tests pass `cargo check` for Apple silicon.", macos_check.check, "micromamba"),
     "release": Part(
         "The release builds, its programs need no glibc above 2.28, and the commands that install it and begin each"
         " guide work.",

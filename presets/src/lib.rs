@@ -6,7 +6,12 @@
 pub mod crowd;
 pub mod defaults;
 mod error;
+#[doc(hidden)]
+pub mod export;
 pub mod external;
+#[doc(hidden)]
+pub mod named;
+mod one_byte;
 pub mod parameters;
 pub mod presets;
 mod seats;

@@ -4,15 +4,13 @@ use driftless_compute::Shape;
 use driftless_compute::huggingface::Imported;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset};
 use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::fedcompass::LeastSteps;
 use driftless_protocol::method::fedhyper::Follows;
-use driftless_protocol::method::{Combine, Method, MethodName};
+use driftless_protocol::method::{Combine, FedCompass, Method, MethodName};
 use driftless_protocol::model::{Model, ModelError};
 use driftless_shapes::model_of;
 
-use crate::TermsError;
-
-/// The default rate of SPSA and FZOO grows as a language model shrinks, but beyond this the smallest ones diverge.
-const MOST_ONE_BYTE_RATE: f32 = 0.03;
+use crate::{TermsError, one_byte};
 
 /// Overrides of a preset.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,7 +45,7 @@ impl Overrides {
         if let Some(name) = self.method {
             preset = preset.with_method(name);
             if let Some(rate) = preset.method.learning_rate_mut() {
-                *rate = rate.min(MOST_ONE_BYTE_RATE);
+                *rate = rate.min(one_byte::MAX_RATE);
             }
         }
         preset = self.with_optimizer(preset)?;
@@ -60,6 +58,11 @@ impl Overrides {
             return Err(TermsError::Unused { option: "--gamma", reason: "applies only to ef21" });
         }
         self.period.into_iter().for_each(|steps| method.set_period(steps));
+        if let Method::FedCompass(FedCompass { most_steps, least_steps: LeastSteps::Steps(least), .. }) =
+            method
+        {
+            *least = (*least).min(*most_steps);
+        }
         self.codec.into_iter().for_each(|codec| method.set_codec(codec));
         if self.strict {
             method.set_strict();

@@ -9,7 +9,7 @@ mod search;
 mod short_rounds;
 #[cfg(test)]
 mod tests;
-mod training;
+pub(crate) mod training;
 mod worth;
 
 use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};

@@ -6,7 +6,7 @@ use driftless_protocol::method::Method;
 use driftless_protocol::model::{Family, Model};
 
 /// The share of the budget over which the learning rate falls. A crowd has few steps, and needs most of them at the peak rate.
-const COOLDOWN: f32 = 0.4;
+pub(crate) const COOLDOWN: f32 = 0.4;
 /// AdamW's momentum. The delay of an exchange acts as momentum too, and the usual 0.9 would oscillate.
 const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
@@ -21,12 +21,17 @@ const SHORT_PERIOD: f64 = 3.0;
 const FEWEST_STEPS: f64 = 150.0;
 
 /// The width of a language model's residual stream.
-pub(super) fn width(model: &Model) -> f64 {
+pub(crate) fn width(model: &Model) -> f64 {
     match model.language().map(|model| model.family) {
         Some(Family::Gpt(shape)) => shape.width.into(),
         Some(Family::Decoder(shape)) => shape.width.into(),
         None => 1.0,
     }
+}
+
+/// The standard deviation of a language model's initial weights.
+pub(crate) fn init_scale(model: &Model) -> f32 {
+    rounded((0.4 / width(model)).sqrt())
 }
 
 /// Whether the session ends with its schedule.
@@ -38,7 +43,7 @@ pub(super) fn ends(manifest: &Manifest) -> bool {
 pub fn set_training(manifest: &mut Manifest, steps: f64) {
     let (width, steps) = (width(&manifest.model), steps.max(FEWEST_STEPS));
     let muon = 0.45 / steps.sqrt() * (32.0 / width).powf(0.4);
-    manifest.init_scale = rounded((0.4 / width).sqrt());
+    manifest.init_scale = init_scale(&manifest.model);
     manifest.training = Training {
         optimizer: Optimizer::Muon { learning_rate: rounded(muon) },
         learning_rate: rounded(0.11 / steps.powf(0.25) * (32.0 / width).sqrt()),
@@ -88,7 +93,7 @@ pub(super) fn adjust_to_crowd(manifest: &mut Manifest, peers: u32, steps: u32) {
 }
 
 /// Two significant digits, so that a manifest is readable and does not depend on the last bit of `powf`.
-pub(super) fn rounded(value: f64) -> f32 {
+pub(crate) fn rounded(value: f64) -> f32 {
     format!("{value:.1e}").parse().unwrap_or(value as f32)
 }
 

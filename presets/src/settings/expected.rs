@@ -4,6 +4,7 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::OneByte;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role};
 use driftless_protocol::session::WRITES_PER_DAY;
 
@@ -131,7 +132,8 @@ impl ExpectedPeers {
         let parameters =
             manifest.model.language().map_or(manifest.own_parameters(), |model| model.family.parameters());
         let per_step = if manifest.model.is_external() { SCRIPT_TOKENS * tokens } else { tokens };
-        let usual_speed = (FLOPS / (6.0 * parameters as f64 * per_step)).min(MAX_STEPS);
+        let cost = manifest.method.one_byte().map_or(1.0, OneByte::step_cost);
+        let usual_speed = (FLOPS / (6.0 * cost * parameters as f64 * per_step)).min(MAX_STEPS);
         let contributors = self.count();
         let voters = self.voters.unwrap_or(match &manifest.committee {
             Committee::Elected { .. } => contributors.min(manifest.features().seats as u32),

@@ -19,6 +19,7 @@ pub fn derive_extensions(manifest: &mut Manifest) {
     extensions.timed_rounds = features.timed_rounds.filter(|_| extensions.full_work);
     extensions.planned_link = features.planned_link.filter(|_| features.extensions);
     extensions.wide_statistics = extensions.statistics > 0 && manifest.method.codec() == Some(Codec::Masked);
+    extensions.flexible_steps = features.extensions && features.flexible_steps;
     extensions.outer_gain &= takes_mean(manifest);
     extensions.forwarding &= manifest.combine.encoding().is_some();
     extensions.fast_voters &= features.extensions && manifest.may_have_fast_voters();

@@ -21,7 +21,7 @@ use crate::crowd::{self, Choice, Crowd, Recipe, Search, Worth};
 use crate::defaults::{clip_for, method_for};
 use crate::presets::Overrides;
 use crate::sizing::Open;
-use crate::{external, seats, sites, tuning};
+use crate::{external, named, one_byte, seats, sites, tuning};
 
 /// The compute-optimal length of a run, by the Chinchilla rule.
 const TOKENS_PER_PARAMETER: u64 = 20;
@@ -128,11 +128,13 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     let is_shared =
         (draft.model.is_of_texts() || draft.model.is_external()) && requested.may_extend(is_private);
     extend(&mut draft, |extensions| (extensions.full_work, extensions.seats) = (is_shared, requested.seats));
+    one_byte::complete(&mut draft, requested);
     draft.rules = draft.rules.max(draft.needed_rules());
     wait_for_sites(&mut draft, requested);
     requested.fit_period_to_length(&mut draft, recipe);
     sites::shorten_rounds(&mut draft, requested);
     requested.set_momentum_of_sites(&mut draft);
+    named::complete(&mut draft, requested);
 
     let search = requested.search(draft, recipe);
     let mut manifest = requested.unpinned(&search).unwrap_or_else(|| requested.choose(&search));

@@ -78,6 +78,9 @@ impl Job {
         };
         let founder = PeerKey::default();
         let mut draft = preset.unwrap().manifest(Committee::Elected { founder }, data);
+        if draft.method.is_asynchronous() {
+            draft.committee = Committee::Steward { key: founder };
+        }
         draft.origin = draft.origin.with_files(None, (self.kind == Kind::Lora).then_some(file));
         (draft.name, draft.admission) = ("job".into(), Admission::Invitation { issuer: founder });
         (draft.stop_at, draft.combine) = (Some(self.tokens), flags.combine.unwrap_or_default());
@@ -185,4 +188,13 @@ fn a_slow_link_alone_lengthens_the_period_of_a_named_method() {
     assert_eq!(job.manifest(flags).method.period(), 15);
     job.peers.peer_up = Some(Rate::bytes_per_second(62_500));
     assert!(job.manifest(flags).method.period() >= 200);
+}
+
+#[test]
+fn a_successor_of_fedcompass_may_have_a_period_below_its_parents_fewest_steps() {
+    let job = Job { is_private: true, ..Job::plain(Kind::Scratch, "gpt:2-2-64-64") };
+    let Manifest { model, method, training, .. } =
+        job.manifest(Overrides { method: Some(MethodName::FedCompass), ..Overrides::default() });
+    let shorter = Overrides { period: Some(5), ..Overrides::default() };
+    shorter.apply(Preset { model, method, training }).unwrap().method.fedcompass().unwrap().check().unwrap();
 }

@@ -140,6 +140,12 @@ fn create(
     disclosure::check(request, manifest, output)?;
     created.outlook.details.extend(forecast::check_share(manifest, request, created.around, output));
     check_stability(options, manifest, output)?;
+    if request.overrides.method.is_some()
+        && let Some(note) =
+            driftless_presets::named::unsuited(manifest, matches!(request.source, Source::Untrained(_)))
+    {
+        output.note(&note);
+    }
     if let Some(note) = compatibility::note(request, manifest) {
         output.note(&note);
     }
