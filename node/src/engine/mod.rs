@@ -1,18 +1,21 @@
 //! Adapts the training engine of `driftless_compute` to a session.
 
+pub(crate) mod advice;
+pub(crate) mod budget;
 mod calibration;
 pub(crate) mod data;
 pub(crate) mod detached;
 pub mod device;
 mod encoding;
 mod estimate;
+pub(crate) mod gpu_driver;
 #[doc(hidden)]
 pub mod memory;
 pub mod predictor;
+pub(crate) mod preparation;
 pub mod quality;
 #[doc(hidden)]
 pub mod quality_page;
-pub(crate) mod script;
 pub(crate) mod table;
 pub(crate) mod tensor_table;
 #[doc(hidden)]
@@ -24,11 +27,12 @@ mod worker;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use driftless_compute::huggingface::{HuggingFaceError, MappedModel};
 use driftless_compute::{
-    Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Optimizer, Shape, ShapeError,
-    TrainError, Trainer,
+    Data, DataError, Engine, EngineError, EngineOptions, GpuError, LanguageShape, Optimizer, Shape,
+    ShapeError, SharedBudget, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, Manifest};
@@ -37,6 +41,7 @@ use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 use driftless_shapes::{LearningRates, optimizer_of};
 
 use crate::store::{EngineFiles, StoreError};
+use budget::{Budget, Claim};
 use device::Compute;
 use worker::other;
 
@@ -93,6 +98,9 @@ pub enum EngineSetupError {
 pub struct TrainerEngine {
     trainer: Trainer,
     compute: Compute,
+    /// A GPU engine that replaces this one gets the same budget.
+    gpu_budget: SharedBudget,
+    _claim: Arc<Claim>,
     /// The GPU was lost, and no step has succeeded since.
     gpu_lost: bool,
     schedule: LearningRates,
@@ -134,6 +142,12 @@ pub(crate) fn map_base(path: Option<&Path>, shape: &Shape) -> Result<Option<Mapp
     path.zip(whole).map(|(path, whole)| MappedModel::of_file(path, &whole.into())).transpose()
 }
 
+fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
+    // With a one-byte method the session updates the parameters itself.
+    let optimizer = if manifest.method.is_lockstep() { Optimizer::None } else { optimizer_of(manifest) };
+    EngineOptions { threads, batch: manifest.training.batch as usize, optimizer }
+}
+
 impl TrainerEngine {
     /// An engine for a session's model and hyperparameters.
     pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
@@ -147,22 +161,27 @@ impl TrainerEngine {
         compute: &Compute,
         base: Option<PathBuf>,
     ) -> Result<TrainerEngine, EngineSetupError> {
-        let training = &charter.manifest.training;
         if let Held::ByAll { samples_per_epoch: expected, .. } = charter.manifest.data.held()
             && expected != data.samples()
         {
             return Err(EngineSetupError::Samples { expected, found: data.samples() });
         }
-        // With a one-byte method the session updates the parameters itself.
-        let is_lockstep = charter.manifest.method.is_lockstep();
-        let optimizer = if is_lockstep { Optimizer::None } else { optimizer_of(&charter.manifest) };
-        let options = EngineOptions { threads: compute.threads, batch: training.batch as usize, optimizer };
+        let (manifest, budget) = (&charter.manifest, Budget::of(charter.session));
+        let (threads, on_cpu) = budget.on_cpu(manifest, compute.threads);
+        let gpu_budget = budget.for_gpu(budget::node_bytes(manifest));
         let trained = trained_shape_of(&charter.manifest.model);
         let mapped = map_base(base.as_deref(), trained.shape())?;
-        let engine = compute.engine_for(trained, options, mapped)?;
+        let engine = compute.engine_for(trained, options_of(manifest, threads), mapped, gpu_budget)?;
+        let need = match &engine {
+            Engine::Cpu(_) => on_cpu,
+            Engine::Gpu(engine) => budget::on_gpu(manifest, engine.memory()),
+        };
+        budget.report(need);
         Ok(TrainerEngine {
             trainer: Trainer::new(engine, data)?,
             compute: compute.clone(),
+            gpu_budget,
+            _claim: Claim::new(charter.session, need),
             gpu_lost: false,
             schedule: LearningRates::of(&charter.manifest),
             own: 0,
@@ -282,7 +301,8 @@ impl TrainerEngine {
     fn move_to(&mut self, compute: &Compute) -> Result<(), EngineSetupError> {
         let engine = self.trainer.engine();
         let base = map_base(self.base.as_deref(), engine.shape())?;
-        let engine = compute.engine_for(engine.trained().clone(), *engine.options(), base)?;
+        let engine =
+            compute.engine_for(engine.trained().clone(), *engine.options(), base, self.gpu_budget)?;
         self.trainer.set_engine(engine);
         Ok(())
     }

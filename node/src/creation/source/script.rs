@@ -1,18 +1,17 @@
 //! A session of a model that a script trains. `driftless.create` in Python asks for these.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use driftless_presets::{external, settings, sites};
 use driftless_protocol::agreed::manifest::{Data, Extensions, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
-use safetensors::{Dtype, SafeTensors};
+use driftless_script::model_file::parse;
+use safetensors::SafeTensors;
 
 use crate::creation::config::{Overrides, SessionConfig};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
-use crate::engine::tensor_table::{NamedTensor, TensorTable};
 use crate::error::CommandError;
 use crate::files;
 use crate::session::node::SessionFiles;
@@ -48,7 +47,7 @@ impl Script {
             parse(&bytes).map_err(|reason| CommandError::Failed(format!("{}: {reason}", path.display())))?;
         let pools_epochs = pools_epochs(&bytes);
         drop(bytes);
-        let mut statistics: u64 = table.statistics.iter().map(|tensor| tensor.len() as u64).sum();
+        let mut statistics: u64 = table.statistics.iter().map(|tensor| tensor.values() as u64).sum();
         let mut config = self.config(request, parameters.len() as u64, statistics > 0, creator)?;
         let data = match request.sites.are_private {
             true => Data::Sites(request.site_settings(samples)),
@@ -178,38 +177,4 @@ fn outline(config: &SessionConfig, data: &Data) -> Manifest {
         combine: config.combine,
         ..config.preset.clone().manifest(config.committee.clone(), data.clone())
     }
-}
-
-/// The tensors of a safetensors file and their values, ascending by name, with the statistics last. The metadata may name those, and
-/// list frozen tensors and constants.
-fn parse(bytes: &[u8]) -> Result<(TensorTable, Vec<f32>), String> {
-    let invalid = |error: &dyn std::fmt::Display| format!("it is not a valid safetensors file: {error}");
-    let (_, header) = SafeTensors::read_metadata(bytes).map_err(|error| invalid(&error))?;
-    let metadata = |key: &str, default| {
-        header.metadata().as_ref().and_then(|all| all.get(key)).map_or(default, String::as_str)
-    };
-    let fingerprints = |key| serde_json::from_str(metadata(key, "{}")).map_err(|error| invalid(&error));
-    let mut table = TensorTable {
-        frozen: fingerprints("frozen")?,
-        constants: fingerprints("constants")?,
-        ..TensorTable::default()
-    };
-    let statistics: BTreeSet<String> =
-        serde_json::from_str(metadata("statistics", "[]")).map_err(|error| invalid(&error))?;
-    let mut views = SafeTensors::deserialize(bytes).map_err(|error| invalid(&error))?.tensors();
-    views.sort_by_cached_key(|(name, _)| (statistics.contains(name), name.clone()));
-    let mut values = Vec::with_capacity(bytes.len() / 4);
-    for (name, view) in views {
-        if view.dtype() != Dtype::F32 {
-            return Err(format!("tensor {name} is {:?}, but trained parameters must be F32", view.dtype()));
-        }
-        let start = values.len();
-        values.extend(view.data().as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)));
-        if !values[start..].iter().all(|value| value.is_finite()) {
-            return Err(format!("tensor {name} has values that are not finite"));
-        }
-        let list = if statistics.contains(&name) { &mut table.statistics } else { &mut table.tensors };
-        list.push(NamedTensor { name, shape: view.shape().to_vec() });
-    }
-    Ok((table, values))
 }

@@ -11,6 +11,7 @@ use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
+use driftless_script::metrics::{bytes_of, was_rolled_back};
 use tokio::task::JoinHandle;
 
 use super::Driver;
@@ -86,11 +87,6 @@ fn is_high_rate(change: &Change) -> bool {
 /// The height of the latest such change, or zero.
 fn high_rate_at(control: &ControlPage) -> Height {
     control.changes().iter().rfind(|(_, change)| is_high_rate(change)).map_or(0, |(height, _)| *height)
-}
-
-/// Whether there has been a rollback after this height.
-pub(super) fn was_rolled_back(control: &ControlPage, height: Height) -> bool {
-    control.changes().iter().any(|(at, change)| *at > height && change.rollback().is_some())
 }
 
 impl Driver {
@@ -292,10 +288,6 @@ fn thin_out(writer: &StateWriter, bytes: u64, raised: Height) -> Result<(), Stor
     });
     let surplus = least_useful(&heights).filter(|_| heights.len() > older_states(bytes));
     surplus.map_or(Ok(()), |height| writer.remove_older(height))
-}
-
-pub(super) fn bytes_of(state: &State) -> u64 {
-    state.pages().map(|page| page.bytes().len() as u64).sum()
 }
 
 /// Deletes older states until the disk, and the `limit` on the data folder unless it is zero, leave the `needed` bytes.

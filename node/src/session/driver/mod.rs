@@ -6,7 +6,6 @@
 
 mod act;
 mod audited;
-mod candidates;
 mod clipped;
 mod conclusion;
 mod credit;
@@ -19,7 +18,6 @@ mod neighbours;
 mod overhead;
 mod owner;
 mod peers;
-mod plateau;
 mod privacy;
 mod report;
 mod script_metrics;
@@ -42,6 +40,7 @@ use driftless_protocol::session::Session;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::{Ending, Input};
 use driftless_protocol::{Hash, PeerKey};
+use driftless_script::ScriptPort;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -49,7 +48,6 @@ use super::node::Traffic;
 use super::wait::Scene;
 use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle};
-use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
 use crate::engine::validator::Validator;
 use crate::privacy::{DatasetSize, Site};

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::{Command, Input};
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Channels, Driver, sleep_until};
@@ -46,14 +45,9 @@ impl Driver {
 
     pub(super) fn pass_metrics_to_script(&self) {
         let record = &self.validating.record;
-        let Some((script, mean)) = self.parts.script.as_ref().zip(Metrics::mean(record.latest.values()))
-        else {
-            return;
-        };
-        script.validated().pooled = json!({
-            "height": mean.height, "sites": record.latest.len(), "samples": mean.rows, "loss": mean.loss,
-            "accuracy": mean.accuracy, "named": mean.named, "since_best": record.since_best,
-        });
+        if let Some(script) = &self.parts.script {
+            script.validated().set_pooled(&record.latest, record.since_best);
+        }
     }
 
     /// Lets the script of a complete session report on the final model, until it disconnects.

@@ -1,7 +1,7 @@
 //! Pools the sites' validation metrics of a table or a script, keeps the best state by them, and stops training early.
 //!
 //! This peer measures a table's model itself, and a script's reports come from `script_metrics.rs`. A state then waits for the other
-//! sites' reports (`candidates.rs`), and is compared with the best one (`plateau.rs`).
+//! sites' reports ([`Candidates`]), and is compared with the best one ([`Plateau`]).
 
 use std::sync::PoisonError;
 
@@ -11,10 +11,9 @@ use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Event;
 use driftless_protocol::session::message::Validation;
+use driftless_script::metrics::{Candidate, Candidates, Plateau, Verdict, was_rolled_back};
 
-use super::candidates::{Candidate, Candidates};
-use super::kept_states::{has_untried_rate, was_rolled_back};
-use super::plateau::{Plateau, Verdict};
+use super::kept_states::has_untried_rate;
 use super::{Driver, OwnerRequest, Parts};
 use crate::engine::parameters;
 use crate::engine::quality::Quality;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use driftless_protocol::session::event::{Command, Ending, Input};
 use driftless_protocol::{Hash, PeerKey};
+use driftless_script::ScriptPort;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::{NodeError, SessionEvent, SessionStatus};
-use crate::engine::script::ScriptPort;
 use crate::session::admissions::Admissions;
 use crate::session::driver::{DriverError, OwnerRequest, Roster};
 

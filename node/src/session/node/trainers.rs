@@ -8,17 +8,18 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::Engine;
 use driftless_protocol::session::event::Input;
+use driftless_script::{Batches, Description, ScriptEngine, ScriptPort};
 use tokio::sync::mpsc::Sender;
 
 use super::prepared::{Prepared, entropy};
 use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
+use crate::engine::budget::Budget;
 use crate::engine::detached::open_copies;
 use crate::engine::device::Compute;
-use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
 use crate::engine::table::TableReader;
 use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
-use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in};
+use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in, tensor_table};
 use crate::privacy::DatasetSize;
 
 /// A session's running trainer.
@@ -158,9 +159,14 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
 
 fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
     let (charter, reader) = (&prepared.charter, prepared.store.reader());
-    let description =
-        Description::of(charter, prepared.folder.path(), compute, |root| reader.blobs().path(root));
-    let description = description.map_err(NodeError::Script)?;
+    let (manifest, blob) = (&charter.manifest, |root: &Hash| reader.blobs().path(root));
+    let table = manifest.origin.companions().filter(|_| manifest.model.is_external());
+    let table =
+        table.map(|file| tensor_table::read(&blob(&file.root), manifest.own_parameters())).transpose();
+    let description = table.and_then(|table| Description::of(charter, prepared.folder.path(), table, blob));
+    let mut description = description.map_err(NodeError::Script)?;
+    (description.threads, description.gpu_share) = (compute.threads, compute.gpu_share.fraction());
+    description.memory = Budget::of(charter.session).for_script(manifest);
     let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared)).transpose()?;
     let (batches, rows) = match data {
         Some((Data::Texts(corpus), _)) => {
@@ -171,7 +177,14 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
         _ => (Batches::Indices, None),
     };
     let folder = description.folder.clone();
-    let port = Arc::new(ScriptPort::new(description, rows, answers.downgrade()));
+    // The engine's results use this channel too, so the session learns of a lost script before the command fails.
+    let inputs = answers.downgrade();
+    let port = Arc::new(ScriptPort::new(description, rows, move |input| {
+        if let Some(inputs) = inputs.upgrade() {
+            // This fails only if the session has ended.
+            let _ = inputs.blocking_send(input);
+        }
+    }));
     port.listen(&folder, Hash(entropy()?))
         .map_err(|error| NodeError::Script(format!("cannot listen for scripts: {error}")))?;
     // A site that restarts must not begin with the same samples each time.

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::StateArgument;
 use crate::creation::source::schema::NOISY;
 use crate::creation::tables::{self, MOMENTS};
-use crate::engine::tensor_table::TensorTable;
+use crate::engine::tensor_table;
 use crate::error::{CommandError, no_privacy};
 use crate::files;
 use crate::offline;
@@ -139,7 +139,7 @@ fn shared_buffers(folder: &SessionFolder, charter: &Charter) -> Result<Vec<Strin
     let Some(file) = manifest.origin.companions().filter(|_| manifest.extensions().statistics > 0) else {
         return Ok(Vec::new());
     };
-    let table = TensorTable::read(&folder.blobs().join(file.root.to_string()), manifest.own_parameters());
+    let table = tensor_table::read(&folder.blobs().join(file.root.to_string()), manifest.own_parameters());
     Ok(table.map_err(CommandError::Failed)?.statistics.into_iter().map(|tensor| tensor.name).collect())
 }
 

@@ -21,7 +21,7 @@ use super::port::{Ready, Script, ScriptPort};
 use super::validation;
 
 /// What a script gets for each sample.
-pub(crate) enum Batches {
+pub enum Batches {
     /// Its index in the script's own dataset.
     Indices,
     /// Its tokens, from the dataset of a built-in language model.
@@ -29,7 +29,7 @@ pub(crate) enum Batches {
 }
 
 /// Forwards an engine's calls to whichever script is attached.
-pub(crate) struct ScriptEngine {
+pub struct ScriptEngine {
     port: Arc<ScriptPort>,
     tensors: Vec<(String, usize, usize)>,
     /// Where each fragment lies in the flat parameters.
@@ -54,7 +54,7 @@ pub(crate) struct ScriptEngine {
 
 impl ScriptEngine {
     /// An engine that starts at position `own` if the site has its own data.
-    pub(crate) fn new(
+    pub fn new(
         port: Arc<ScriptPort>,
         charter: &Charter,
         batches: Batches,
@@ -195,8 +195,8 @@ impl Engine for ScriptEngine {
     fn named_tensors(&self) -> Vec<(String, usize, usize)> {
         let mut end = 0;
         let tensors = self.port.description.table.all().map(|tensor| {
-            end += tensor.len();
-            (tensor.name.clone(), end - tensor.len(), tensor.len())
+            end += tensor.values();
+            (tensor.name.clone(), end - tensor.values(), tensor.values())
         });
         tensors.collect()
     }

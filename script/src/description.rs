@@ -8,13 +8,11 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, Manifest, Optimizer};
 use driftless_protocol::model::Model;
-use driftless_shapes::adamw_of;
+use driftless_shapes::{adamw_of, shape_of};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::engine::device::Compute;
-use crate::engine::shape_of;
-use crate::engine::tensor_table::{NamedTensor, TensorTable};
+use crate::{NamedTensor, TensorTable};
 
 /// The version of the messages between node and script.
 const VERSION: u32 = 1;
@@ -22,7 +20,7 @@ const VERSION: u32 = 1;
 const REVISION: u32 = 3;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Description {
+pub struct Description {
     version: u32,
     revision: u32,
     name: String,
@@ -47,25 +45,24 @@ pub(crate) struct Description {
     /// How to build and train a built-in language model; `None` for an external model.
     language: Option<Value>,
     /// The user's limits on compute.
-    threads: usize,
-    gpu_share: f64,
+    pub threads: usize,
+    pub gpu_share: f64,
+    /// The script's part of the memory budget, or null.
+    pub memory: Value,
 }
 
 impl Description {
-    /// Describes the session in `folder`, or says why no script can train it. `blob` gives a stored file's path.
-    pub(crate) fn of(
+    /// Describes the session in `folder`, or says why no script can train it. An external model needs its `table`, and
+    /// `blob` gives a stored file's path.
+    pub fn of(
         charter: &Charter,
         folder: &Path,
-        compute: &Compute,
+        table: Option<TensorTable>,
         blob: impl Fn(&Hash) -> PathBuf,
     ) -> Result<Description, String> {
         let manifest = &charter.manifest;
         let (table, language) = match manifest.model {
-            Model::External(_) => {
-                let file =
-                    manifest.origin.companions().ok_or("the session's manifest names no tensor table")?;
-                (TensorTable::read(&blob(&file.root), manifest.own_parameters())?, None)
-            }
+            Model::External(_) => (table.ok_or("the session's manifest names no tensor table")?, None),
             _ => (built_in_table(&manifest.model), Some(language(manifest, &blob)?)),
         };
         Ok(Description {
@@ -83,8 +80,9 @@ impl Description {
             added: manifest.added_values(),
             table,
             language,
-            threads: compute.threads,
-            gpu_share: compute.gpu_share.fraction(),
+            memory: Value::Null,
+            threads: 1,
+            gpu_share: 1.0,
         })
     }
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
 
-use super::kept_states::{bytes_of, was_rolled_back};
-use crate::store::validation::{Metrics, Reports};
+use crate::metrics::{Metrics, Reports};
 
 /// The most states that wait for reports, and the most recent ones that are held in case another site reports on them.
 const MAX_STATES: u64 = 16;
@@ -18,14 +18,14 @@ const MAX_RECENT_BYTES: u64 = 1 << 26;
 const MAX_AHEAD: u64 = 64;
 
 #[derive(Default)]
-pub(super) struct Candidate {
+pub struct Candidate {
     /// It is missing if the first report came too late.
     pub state: Option<State>,
     pub reports: Reports,
 }
 
 #[derive(Default)]
-pub(super) struct Candidates {
+pub struct Candidates {
     waiting: BTreeMap<Height, Candidate>,
     recent: VecDeque<State>,
     /// The last one that was taken. A late report opens it again.
@@ -36,13 +36,13 @@ pub(super) struct Candidates {
 
 impl Candidates {
     /// Whether reports that last came at the height `last` are no longer expected at `height`: after three of the longest interval.
-    pub(super) fn has_lapsed(&self, last: Height, height: Height) -> bool {
+    pub fn has_lapsed(&self, last: Height, height: Height) -> bool {
         let longest = self.intervals.values().map(|(_, interval)| *interval).max().unwrap_or(0);
         height.saturating_sub(last) > 3 * longest + MAX_STATES
     }
 
     /// Holds on to the head for a while.
-    pub(super) fn remember(&mut self, head: &State) {
+    pub fn remember(&mut self, head: &State) {
         if self.recent.back().is_none_or(|last| last.control.height != head.control.height) {
             self.recent.push_back(head.clone());
             if self.recent.len() as u64 > (MAX_RECENT_BYTES / bytes_of(head).max(1)).clamp(1, MAX_STATES) {
@@ -52,7 +52,7 @@ impl Candidates {
     }
 
     /// Finds the states that other sites have reported on, and drops those from before a rollback.
-    pub(super) fn follow(&mut self, head: &State) {
+    pub fn follow(&mut self, head: &State) {
         self.waiting.retain(|height, _| !was_rolled_back(&head.control, *height));
         self.intervals.retain(|site, _| head.control.member(site).is_some());
         for state in &self.recent {
@@ -63,7 +63,7 @@ impl Candidates {
     }
 
     /// Adds a report. This peer's own comes with its `state`.
-    pub(super) fn add(&mut self, site: PeerKey, metrics: Metrics, state: Option<State>, head: Height) {
+    pub fn add(&mut self, site: PeerKey, metrics: Metrics, state: Option<State>, head: Height) {
         let interval = self.intervals.entry(site).or_default();
         if (interval.0 + 1..=head + MAX_AHEAD).contains(&metrics.height) {
             *interval = (metrics.height, metrics.height - interval.0);
@@ -81,23 +81,18 @@ impl Candidates {
     }
 
     /// The state above this height that the most sites have measured, or the newest of several.
-    pub(super) fn most_measured(&self, above: Height) -> Option<&State> {
+    pub fn most_measured(&self, above: Height) -> Option<&State> {
         let known = self.waiting.range(above + 1..).filter(|(_, candidate)| candidate.state.is_some());
         known.max_by_key(|(_, candidate)| candidate.reports.len())?.1.state.as_ref()
     }
 
-    pub(super) fn is_waiting(&self, head: Height) -> bool {
+    pub fn is_waiting(&self, head: Height) -> bool {
         self.waiting.range(..=head).next().is_some()
     }
 
     /// Takes the oldest candidate, unless one of the `sites` may still report on it, to judge by its `latest` report. A site
     /// that does not seem to validate is awaited only until there is another candidate.
-    pub(super) fn take(
-        &mut self,
-        head: &State,
-        sites: &[PeerKey],
-        latest: &Reports,
-    ) -> Option<(Height, Candidate)> {
+    pub fn take(&mut self, head: &State, sites: &[PeerKey], latest: &Reports) -> Option<(Height, Candidate)> {
         let mut reached = self.waiting.range(..=head.control.height);
         let (height, newer) = (*reached.next()?.0, reached.count() as u64);
         let is_awaited = |site: &PeerKey| match latest.get(site) {
@@ -111,6 +106,15 @@ impl Candidates {
         }
         self.waiting.pop_first().inspect(|(_, candidate)| self.taken = (height, candidate.reports.clone()))
     }
+}
+
+/// Whether there has been a rollback after this height.
+pub fn was_rolled_back(control: &ControlPage, height: Height) -> bool {
+    control.changes().iter().any(|(at, change)| *at > height && change.rollback().is_some())
+}
+
+pub fn bytes_of(state: &State) -> u64 {
+    state.pages().map(|page| page.bytes().len() as u64).sum()
 }
 
 #[cfg(test)]

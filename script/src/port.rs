@@ -15,7 +15,6 @@ use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::Session;
 use driftless_protocol::session::event::Input;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc::WeakSender;
 
 use super::Description;
 use super::drift::masks_hide_gradients;
@@ -97,16 +96,23 @@ impl Outlook {
     }
 }
 
+/// Passes an input to the session.
+struct Inputs(Box<dyn Fn(Input) + Send>);
+
+impl std::fmt::Debug for Inputs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inputs")
+    }
+}
+
 /// Where scripts attach to a session.
 #[derive(Debug)]
-pub(crate) struct ScriptPort {
+pub struct ScriptPort {
     pub(super) description: Description,
     /// The rows of a site whose dataset the node reads itself.
     rows: Option<u64>,
-    /// The engine's results use this channel too, so the session learns of a lost script before the command fails.
-    inputs: WeakSender<Input>,
     /// Held while a change is reported, so that reports have the order of the changes.
-    reporting: Mutex<()>,
+    inputs: Mutex<Inputs>,
     script: Mutex<Option<Arc<Script>>>,
     /// Whether the session has ended. It is set and read with `script` locked.
     is_closed: AtomicBool,
@@ -138,13 +144,19 @@ impl Script {
 }
 
 impl ScriptPort {
-    pub(crate) fn new(description: Description, rows: Option<u64>, inputs: WeakSender<Input>) -> ScriptPort {
-        let (reporting, script, is_closed, outlook, validated, loopback) = Default::default();
-        ScriptPort { description, rows, inputs, reporting, script, is_closed, outlook, validated, loopback }
+    /// `report` gives the session the inputs that say when a script comes and goes. It may block.
+    pub fn new(
+        description: Description,
+        rows: Option<u64>,
+        report: impl Fn(Input) + Send + 'static,
+    ) -> ScriptPort {
+        let inputs = Mutex::new(Inputs(Box::new(report)));
+        let (script, is_closed, outlook, validated, loopback) = Default::default();
+        ScriptPort { description, rows, inputs, script, is_closed, outlook, validated, loopback }
     }
 
     /// Also accepts scripts over TCP, if they cannot use the local socket. They find the address and the `secret` in `folder`.
-    pub(crate) fn listen(self: &Arc<ScriptPort>, folder: &Path, secret: Hash) -> io::Result<()> {
+    pub fn listen(self: &Arc<ScriptPort>, folder: &Path, secret: Hash) -> io::Result<()> {
         *lock(&self.loopback) = Loopback::is_needed()
             .then(|| Loopback::start(Arc::downgrade(self), folder, secret))
             .transpose()?;
@@ -152,7 +164,7 @@ impl ScriptPort {
     }
 
     /// Takes over a client of the local socket, unless another script is attached.
-    pub(crate) fn attach(self: &Arc<ScriptPort>, stream: BlockingStream) -> Result<(), String> {
+    pub fn attach(self: &Arc<ScriptPort>, stream: BlockingStream) -> Result<(), String> {
         let mut current = lock(&self.script);
         if self.is_closed.load(Ordering::Relaxed) {
             // Without a description, the script learns how the session ended from the node's exit code.
@@ -204,11 +216,10 @@ impl ScriptPort {
 
     /// Tells the session, unless another script has taken the place of this one.
     fn report(&self, script: &Arc<Script>, input: Input) {
-        let _reporting = lock(&self.reporting);
+        let inputs = lock(&self.inputs);
         let is_current = lock(&self.script).as_ref().is_some_and(|current| Arc::ptr_eq(current, script));
-        if let Some(inputs) = self.inputs.upgrade().filter(|_| is_current) {
-            // This fails only if the session has ended.
-            let _ = inputs.blocking_send(input);
+        if is_current {
+            (inputs.0)(input);
         }
     }
 
@@ -225,7 +236,7 @@ impl ScriptPort {
     }
 
     /// Notes the samples of a training command that `session` has just given.
-    pub(crate) fn look_ahead(&self, session: &Session, charter: &Charter) {
+    pub fn look_ahead(&self, session: &Session, charter: &Charter) {
         let length = Length::of(charter, &session.state().control);
         let steps = self.script().and_then(|script| script.ready.get().map(|ready| ready.lookahead));
         let samples_per_step = session.samples_per_step();
@@ -236,7 +247,7 @@ impl ScriptPort {
     }
 
     /// What the script has done besides training.
-    pub(crate) fn validated(&self) -> MutexGuard<'_, Validated> {
+    pub fn validated(&self) -> MutexGuard<'_, Validated> {
         lock(&self.validated)
     }
 
@@ -246,7 +257,7 @@ impl ScriptPort {
 
     /// Tells the script that the session has ended: whether it is complete, or else its error. A script gets either the
     /// description and this message, or neither.
-    pub(crate) fn close(&self, is_complete: Result<bool, String>) {
+    pub fn close(&self, is_complete: Result<bool, String>) {
         *lock(&self.loopback) = None;
         let script = {
             let mut current = lock(&self.script);
@@ -275,7 +286,6 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::engine::device::Compute;
 
     /// The messages that a script gets if `act` attaches it and closes the port.
     fn received(act: impl FnOnce(&Arc<ScriptPort>, BlockingStream, &BlockingStream)) -> Vec<Value> {
@@ -283,9 +293,8 @@ mod tests {
         let data = Data::Private { max_tokens_per_slot: 1 };
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
-        let description =
-            Description::of(&charter, Path::new("."), &Compute::cpu(1), |_| PathBuf::new()).unwrap();
-        let port = Arc::new(ScriptPort::new(description, None, tokio::sync::mpsc::channel(1).0.downgrade()));
+        let description = Description::of(&charter, Path::new("."), None, |_| PathBuf::new()).unwrap();
+        let port = Arc::new(ScriptPort::new(description, None, drop));
         let (ours, theirs) = BlockingStream::pair().unwrap();
         theirs.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         act(&port, ours, &theirs);

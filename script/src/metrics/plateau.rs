@@ -1,6 +1,6 @@
 //! Compares the validation metrics of successive states, and detects when they no longer improve.
 
-use crate::store::validation::{Criterion, Reports, height_of};
+use crate::metrics::{Criterion, Reports, height_of};
 
 /// Training has converged after this many validations without a gain ...
 const PATIENCE: u32 = 8;
@@ -9,7 +9,7 @@ const GAIN: (f32, f32) = (1e-3, 1e-4);
 
 /// How a state compares with the best one so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     Better,
     /// It becomes the best, but other sites have measured the two, so the other one is worth keeping.
     Displaces,
@@ -19,7 +19,7 @@ pub(super) enum Verdict {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plateau {
+pub struct Plateau {
     criterion: Criterion,
     /// The metrics of the best state so far.
     best: Reports,
@@ -30,7 +30,7 @@ pub(super) struct Plateau {
 }
 
 impl Plateau {
-    pub(super) fn after(best: Reports, displaced: Option<Reports>, criterion: Criterion) -> Plateau {
+    pub fn after(best: Reports, displaced: Option<Reports>, criterion: Criterion) -> Plateau {
         let wider = displaced.filter(|displaced| displaced.len() > best.len()).unwrap_or_default();
         Plateau { criterion, best, wider, stale: 0 }
     }
@@ -38,7 +38,7 @@ impl Plateau {
     /// Judges a state, unless its reports lack the criterion. Only sites that measured both states count, so a lost report
     /// changes nothing. A best state from before the height `since` is replaced in any case, and one that some of these sites have
     /// not measured is replaced unless this one is damaged. A state that is not `is_new` is offered again, with more reports.
-    pub(super) fn offer(&mut self, reports: &Reports, since: u64, is_new: bool) -> Option<Verdict> {
+    pub fn offer(&mut self, reports: &Reports, since: u64, is_new: bool) -> Option<Verdict> {
         let Plateau { criterion, best, wider, stale } = self;
         criterion.shared_cost(reports, reports)?;
         let costs = criterion.shared_cost(best, reports).zip(criterion.shared_cost(reports, best));
@@ -67,7 +67,7 @@ impl Plateau {
         Some(verdict)
     }
 
-    pub(super) fn is_reached(&self) -> bool {
+    pub fn is_reached(&self) -> bool {
         self.stale >= PATIENCE
     }
 }
@@ -78,7 +78,7 @@ mod tests {
 
     use super::Verdict::{Better, Damaged, Displaces, Worse};
     use super::*;
-    use crate::store::validation::Metrics;
+    use crate::metrics::Metrics;
 
     /// Each site has as many rows as its number.
     fn reports(height: u64, losses: &[(u8, f32)]) -> Reports {

@@ -14,14 +14,14 @@ use tokio::sync::{Notify, mpsc};
 
 use super::drift::pieces;
 use super::port::{LAST_WORD, MAX_LINE, Script, ScriptPort};
-use crate::store::validation::Metrics;
+use crate::metrics::{Metrics, Reports};
 
 /// The most reports that wait for the session. Each holds on to a state.
 const MAX_REPORTS: usize = 16;
 
 /// What a script has done besides training since the session last asked, and what the session has for it.
 #[derive(Debug, Default)]
-pub(crate) struct Validated {
+pub struct Validated {
     /// The time for which it had the certified parameters.
     pub time: Duration,
     /// Its metrics, oldest first, each with the state that they are about.
@@ -32,7 +32,19 @@ pub(crate) struct Validated {
     /// A later state that other sites have measured. The script gets that instead of the latest.
     pub wanted: Option<State>,
     /// The latest pooled metrics, or null.
-    pub pooled: Value,
+    pub(super) pooled: Value,
+}
+
+impl Validated {
+    /// Gives the script the mean of these `reports`, unless there are none.
+    pub fn set_pooled(&mut self, reports: &Reports, since_best: u32) {
+        if let Some(mean) = Metrics::mean(reports.values()) {
+            self.pooled = json!({
+                "height": mean.height, "sites": reports.len(), "samples": mean.rows, "loss": mean.loss,
+                "accuracy": mean.accuracy, "named": mean.named, "since_best": since_best,
+            });
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -73,34 +85,45 @@ fn next_request(requests: &mut impl BufRead) -> io::Result<Request> {
 
 impl ScriptPort {
     /// Waits until a script has made a report.
-    pub(crate) async fn reported(port: Option<&ScriptPort>) {
+    pub async fn reported(port: Option<&ScriptPort>) {
         let Some(port) = port else { return std::future::pending().await };
         let has_reported = port.validated().has_reported.clone();
         has_reported.notified().await;
     }
 
-    /// Tells a script that the session is complete at this height, if it can then still report. The channel closes when it disconnects.
-    pub(crate) fn ask_for_final_reports(&self, height: Height) -> Option<mpsc::Receiver<Metrics>> {
+    /// Tells a script that the session is complete, if it can then still report. Returns whether it was told.
+    pub fn end_and_listen(&self) -> bool {
         let script =
-            self.script().filter(|script| script.ready.get().is_some_and(|ready| ready.validates_end))?;
+            self.script().filter(|script| script.ready.get().is_some_and(|ready| ready.validates_end));
         let metrics = self.validated().pooled.clone();
         let end =
             json!({ "command": "end", "complete": true, "error": null, "listens": true, "metrics": metrics });
-        let (sender, reports) = mpsc::channel(1);
-        let listen = move || -> io::Result<()> {
-            script.stream.set_write_timeout(Some(LAST_WORD))?;
-            script.send(&end)?;
-            let mut requests = BufReader::new(&script.stream);
-            while let Request::Report(report) = next_request(&mut requests)? {
-                sender.blocking_send(report.metrics(height)?).map_err(io::Error::other)?;
+        script.is_some_and(|script| {
+            script.stream.set_write_timeout(Some(LAST_WORD)).and_then(|()| script.send(&end)).is_ok()
+        })
+    }
+
+    /// Waits for a report on the final model, which has this height. There is none once the script disconnects.
+    pub fn final_report(&self, height: Height) -> Option<Metrics> {
+        let script = self.script()?;
+        // A larger buffer might take a part of the next report.
+        let request = next_request(&mut BufReader::with_capacity(1, &script.stream));
+        if let Ok(Request::Report(report)) = request { report.metrics(height).ok() } else { None }
+    }
+
+    /// Ends the session for the script and takes its final reports, on a thread. The channel closes when no more can come.
+    pub fn ask_for_final_reports(self: &Arc<ScriptPort>, height: Height) -> Option<mpsc::Receiver<Metrics>> {
+        let (port, (sender, reports)) = (self.clone(), mpsc::channel(1));
+        let listen = move || {
+            if port.end_and_listen() {
+                while port.final_report(height).is_some_and(|report| sender.blocking_send(report).is_ok()) {}
             }
-            Ok(())
         };
         std::thread::Builder::new().name("script".into()).spawn(listen).ok().map(|_| reports)
     }
 
     /// Sends the pooled metrics to the script, which waits for them unless it has gone.
-    pub(crate) fn answer_final_report(&self) {
+    pub fn answer_final_report(&self) {
         let answer = json!({ "command": "metrics", "metrics": self.validated().pooled });
         if let Some(script) = self.script() {
             let _ = script.send(&answer);
