@@ -17,10 +17,14 @@ import sys
 if sys.version_info < (3, 10):  # noqa: UP036
     raise ImportError("the driftless package needs Python 3.10 or later")
 if not all(map(importlib.util.find_spec, ("numpy", "safetensors", "torch"))):
-    raise ImportError("the driftless package needs PyTorch: pip install numpy safetensors torch")
+    raise ImportError(
+        "the driftless package needs PyTorch: pip install numpy safetensors torch. For a GPU on Windows, first install "
+        "torch with the command from https://pytorch.org/get-started/locally/, since PyPI's build has no CUDA"
+    )
 
 from driftless._errors import DriftlessError
 from driftless._peer import Peer, create, join
+from driftless._simulation import SimulatedPeer, simulated_peer
 from driftless._validation import Metrics, Report
 
-__all__ = ["DriftlessError", "Metrics", "Peer", "Report", "create", "join"]
+__all__ = ["DriftlessError", "Metrics", "Peer", "Report", "SimulatedPeer", "create", "join", "simulated_peer"]

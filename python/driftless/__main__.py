@@ -1,16 +1,18 @@
-"""`python -m driftless`: trains language models with PyTorch."""
+"""`python -m driftless`: trains language models with PyTorch, and simulates scripts."""
 
 import argparse
 import importlib.util
+import os
+import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
 
-import torch
-
 from driftless import _opening
-from driftless._errors import DriftlessError
+from driftless._device import choose_device
+from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._member import Member
+from driftless._program import program
 
 if TYPE_CHECKING:
     from driftless._steps import Settings
@@ -31,9 +33,9 @@ def _parser() -> argparse.ArgumentParser:
     tune = commands.add_parser(
         "finetune",
         allow_abbrev=False,
-        help="fine-tune any causal language model of transformers",
-        description="Create or join a session that fine-tunes a model. All peers need the same model, --lora and "
-        "--context, and without --private the same dataset.",
+        help="fine-tune any causal language model of transformers, also a multimodal one",
+        description="Create or join a session that fine-tunes a model. All peers need the same model, --lora, "
+        "--base-bits and --context, and without --private the same dataset.",
         epilog="Other options of `driftless new` or `driftless join`, such as --private and --up, may follow.",
     )
     session = tune.add_mutually_exclusive_group(required=True)
@@ -43,19 +45,22 @@ def _parser() -> argparse.ArgumentParser:
     tune.add_argument("--data", nargs="+", required=True, metavar="FILE", help="as for `driftless new`")
     tune.add_argument("--column", help="as for `driftless new`")
     tune.add_argument("--lora", type=int, nargs="?", const=16, metavar="RANK", help="train adapters [default: 16]")
+    tune.add_argument("--base-bits", type=int, choices=[4, 8], help="with --lora, quantize the frozen matrices")
+    tune.add_argument("--adapters", action="store_true", help="with --lora, save the adapter instead of merging it")
     tune.add_argument("--context", type=int, help="the sequence length [default: the model's, at most 2048]")
     tune.add_argument("--learning-rate", type=float, help="[default: 5e-5, or 2e-4 with --lora]")
     tune.add_argument("--epochs", type=int, help="of a new session [default: 3, or 1 of documents]")
     tune.add_argument("--batch", type=int, default=8, help="of a new session [default: 8]")
-    tune.add_argument("--out", help="the folder for the trained model [default: NAME-model or finetuned-model]")
+    tune.add_argument("--out", help="the folder for the result [default: NAME-model or finetuned-model, or -adapter]")
     for one in (join, tune):
         one.add_argument("--dir", help="the data folder")
         one.add_argument("--device", help="a PyTorch device such as cuda:1 [default: the accelerator, or else the CPU]")
-        one.add_argument("--tokens-per-pass", type=int, default=4096, help="halved until a pass fits [default: 4096]")
+        one.add_argument("--tokens-per-pass", type=int, default=4096, help="fewer if memory is short [default: 4096]")
         precisions = ["float32", "bfloat16", "float16"]
         one.add_argument("--precision", choices=precisions, help="of matrix products [default: the device's fastest]")
         help_text = "use torch.compile [default: with CUDA, if Triton is installed]"
         one.add_argument("--compile", action=argparse.BooleanOptionalAction, help=help_text)
+    commands.add_parser("simulate", help="try a script as several peers: `driftless-sim script` with this Python")
     return parser
 
 
@@ -82,22 +87,18 @@ def _finetune(arguments: argparse.Namespace, others: list[str]) -> None:
 
 
 def _settings(arguments: argparse.Namespace) -> "Settings":
+    from driftless._memory import Budget
     from driftless._steps import Settings
 
-    return Settings(_device(arguments.device), arguments.tokens_per_pass, arguments.precision, arguments.compile)
-
-
-def _device(name: str | None) -> torch.device:
-    try:
-        device = torch.device(name or torch.accelerator.current_accelerator(check_available=True) or "cpu")
-        torch.zeros(1, device=device)
-    except (AssertionError, RuntimeError) as error:
-        raise DriftlessError(f"PyTorch cannot use --device {name}: {error}") from error
-    return device
+    device = choose_device(arguments.device, has_built_in_engine=arguments.command == "join")
+    # This caps the allocator until the node states its budget.
+    Budget(device)
+    return Settings(device, arguments.tokens_per_pass, arguments.precision, arguments.compile)
 
 
 def _join(arguments: argparse.Namespace, others: list[str]) -> None:
     from driftless import _language
+    from driftless._memory import OverLimitError
 
     settings, options = _settings(arguments), {"dir": arguments.dir, "proxy": arguments.proxy, "script": True}
     member = Member(Group(), lambda: _opening.join(arguments.invitation, options, others))
@@ -105,6 +106,9 @@ def _join(arguments: argparse.Namespace, others: list[str]) -> None:
         if not member.has_ended:
             print(f"training {member.description['name']} on {settings.device}; `driftless status` shows the progress")
             _language.train(member, settings)
+    except OverLimitError as error:
+        # As when the node enforces a limit, the session stops without a failure.
+        logger.warning("%s", error)
     except BaseException as error:
         member.close(error)
         raise
@@ -112,12 +116,26 @@ def _join(arguments: argparse.Namespace, others: list[str]) -> None:
     print("the session is complete" if member.is_complete else "the session has stopped on this peer")
 
 
-def main(words: list[str] | None = None) -> int:
+def _simulate(words: list[str]) -> int:
+    environment = os.environ | {"DRIFTLESS_PYTHON": sys.executable}
     try:
+        return subprocess.call([program("driftless-sim"), "script", *words], env=environment)
+    except KeyboardInterrupt:
+        return 130
+
+
+def main(words: list[str] | None = None) -> int:
+    words = sys.argv[1:] if words is None else words
+    try:
+        if words[:1] == ["simulate"]:
+            return _simulate(words[1:])
         arguments, others = _parser().parse_known_args(words)
         if not all(importlib.util.find_spec(package) for package in ("peft", "transformers")):
             raise DriftlessError("this needs transformers and PEFT: pip install accelerate peft transformers")
-        (_join if arguments.command == "join" else _finetune)(arguments, others)
+        from driftless._memory import explaining_out_of_memory
+
+        with explaining_out_of_memory():
+            (_join if arguments.command == "join" else _finetune)(arguments, others)
     except DriftlessError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1

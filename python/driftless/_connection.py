@@ -44,19 +44,23 @@ def _loopback_of(folder: Path, session: str) -> Any:
 class Connection:
     """Exchanges lines of JSON and raw tensors. Reading raises EOFError once the node is gone."""
 
-    def __init__(self, status: dict[str, Any], folder: Path) -> None:
-        """Attaches to the session of a data folder, of which `driftless status` has said this."""
-        self._socket = socket.socket(socket.AF_UNIX if HAS_UNIX_SOCKETS else socket.AF_INET)
+    def __init__(self, status: dict[str, Any], folder: Path, loopback: Any = None) -> None:
+        """Attaches to the session of a data folder, of which `driftless status` has said this.
+
+        The simulator gives a `loopback` port and its secret instead.
+        """
+        is_unix = HAS_UNIX_SOCKETS and loopback is None
+        self._socket = socket.socket(socket.AF_UNIX if is_unix else socket.AF_INET)
         with contextlib.suppress(OSError):
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER)
         self._buffer = bytearray()
         _open.add(self._socket)
         request = {"v": 1, "command": "attach", "session": status["session"]}
         try:
-            if HAS_UNIX_SOCKETS:
+            if is_unix:
                 self._socket.connect(status["socket"])
             else:
-                loopback = _loopback_of(folder, status["session"])
+                loopback = loopback or _loopback_of(folder, status["session"])
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 self._socket.connect(("127.0.0.1", loopback["port"]))
                 request["secret"] = loopback["secret"]

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -16,6 +15,7 @@ from driftless._errors import DriftlessError
 from driftless._group import Group
 from driftless._loader import sampler_of
 from driftless._optimizers import Optimizers
+from driftless._simulation import entropy
 from driftless._validation import Report
 
 Self = TypeVar("Self", bound="Callback")
@@ -108,7 +108,7 @@ class Callback:
         is_shared = peer._member.description.get("samples") is not None
         if is_shared:
             peer._length(run.loader.dataset)
-        if not _reseed(sampler_of(run.loader), peer._member.group.lead(lambda: secrets.randbits(31))):
+        if not _reseed(sampler_of(run.loader), peer._member.group.lead(lambda: entropy().getrandbits(31))):
             if is_shared:
                 raise DriftlessError(
                     "all peers would train on the same batches; shuffle the data, as with shuffle=True"

@@ -25,6 +25,7 @@ from driftless._opening import Opened, has_taken_part, script_folder
 from driftless._optimizers import FreshState
 from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
+from driftless._simulation import simulated_peer
 from driftless._staging import Staging
 from driftless._validation import Metrics
 
@@ -123,6 +124,9 @@ class Member:
                     self._drift.receive_correction(self._fill)
                 case "save":
                     self.checkpoint.save()
+                    # What a simulated power cut destroys must not depend on the real disk's speed.
+                    if simulated_peer():
+                        self.checkpoint.wait()
                     self._send(torch.zeros(1, dtype=torch.uint8, device="cpu"))
                 case "end":
                     self.checkpoint.save_local()

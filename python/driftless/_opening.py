@@ -14,6 +14,8 @@ from driftless._connection import Connection
 from driftless._errors import DriftlessError, logger
 from driftless._node import Node
 from driftless._program import flags
+from driftless._simulation import node as simulated
+from driftless._simulation import simulated_peer
 
 # The options of `driftless run`. Only these can change after a session was created.
 _NODE_OPTIONS = {
@@ -30,6 +32,8 @@ Opened = tuple[Node, Connection | None]
 
 def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Callable[[Path], None]) -> Opened:
     """Creates the session, or resumes the one with this name."""
+    if simulated_peer():
+        return simulated.create(name, {"group_size": ranks, **options}, _NODE_OPTIONS, save_parameters)
     options = dict(options)
     node = Node(options.pop("dir", None), name)
     if name not in node.ids:
@@ -58,6 +62,8 @@ def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Call
 
 def join(invitation: str | os.PathLike[str], options: dict[str, Any], words: Sequence[str] = ()) -> Opened:
     """Joins the session, or resumes it if it was joined before. `words` are further flags."""
+    if simulated_peer():
+        return simulated.join(options)
     options = dict(options)
     is_file = isinstance(invitation, os.PathLike) or os.path.isfile(invitation)
     text = Path(invitation).read_text(encoding="utf-8-sig") if is_file else str(invitation)

@@ -10,17 +10,22 @@ from typing import Any
 
 from driftless._errors import DriftlessError
 
+_REMEDIES = {
+    "driftless": "reinstall this package with pip",
+    "driftless-sim": "install a release's wheel, or run `cargo install --locked --path simulations` in a checkout",
+}
+
 
 @functools.cache
-def program() -> str:
+def program(name: str = "driftless") -> str:
     """The program that was installed with this package, or else the one on the PATH."""
     # The first name is the wheel's, and the second that of an install from source.
-    found = (one for name in ("driftless-train", "driftless") for one in importlib.metadata.distributions(name=name))
+    found = (one for ours in ("driftless-train", "driftless") for one in importlib.metadata.distributions(name=ours))
     files = (file for one in found for file in one.files or [])
-    installed = (shutil.which(str(file.locate())) for file in files if file.name in ("driftless", "driftless.exe"))
-    path = next(filter(None, installed), None) or shutil.which("driftless")
+    installed = (shutil.which(str(file.locate())) for file in files if file.name in (name, f"{name}.exe"))
+    path = next(filter(None, installed), None) or shutil.which(name)
     if path is None:
-        raise DriftlessError("the `driftless` program was not found; reinstall this package with pip")
+        raise DriftlessError(f"the `{name}` program was not found; {_REMEDIES[name]}")
     return path
 
 

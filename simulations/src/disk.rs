@@ -14,6 +14,7 @@ use driftless_protocol::session::decide::consensus::WalRecord;
 use driftless_protocol::session::event::{Bar, Checkpoint, Record, Recovered, Snapshot};
 use driftless_protocol::session::message::{BlockReply, SnapshotOffer};
 
+use crate::blobs::Blob;
 use crate::random::Random;
 
 /// Snapshots that are always kept.
@@ -24,7 +25,7 @@ const CHECKPOINTS: usize = 2;
 /// What is on disk.
 #[derive(Debug, Default, Clone)]
 struct Contents {
-    blobs: BTreeMap<Hash, Arc<[u8]>>,
+    blobs: BTreeMap<Hash, Blob>,
     signed: BTreeMap<Slot, Signed<Announcement>>,
     wal: Vec<WalRecord>,
     blocks: BTreeMap<Height, Arc<CertifiedBlock>>,
@@ -93,17 +94,27 @@ impl Disk {
 
     /// Keeps a blob that came over the data plane, durable at once.
     pub fn store_blob(&mut self, root: Hash, bytes: Arc<[u8]>) {
-        self.durable.blobs.insert(root, bytes);
+        self.store_handle(root, Blob::new(bytes));
+    }
+
+    /// Like [`Disk::store_blob`], for a blob that other disks have too.
+    pub(crate) fn store_handle(&mut self, root: Hash, blob: Blob) {
+        self.durable.blobs.insert(root, blob);
     }
 
     /// A blob, or a page of a snapshot, by its name.
     #[must_use]
     pub fn blob(&self, root: &Hash) -> Option<Arc<[u8]>> {
-        if let Some(bytes) = self.durable.blobs.get(root) {
-            return Some(bytes.clone());
+        self.handle(root).map(|blob| blob.bytes())
+    }
+
+    /// Like [`Disk::blob`], without reading its bytes.
+    pub(crate) fn handle(&self, root: &Hash) -> Option<Blob> {
+        if let Some(blob) = self.durable.blobs.get(root) {
+            return Some(blob.clone());
         }
         let mut pages = self.durable.snapshots.values().flat_map(Snapshot::pages);
-        pages.find(|page| page.hash() == *root).map(|page| page.bytes().into())
+        pages.find(|page| page.hash() == *root).map(|page| Blob::new(page.bytes().into()))
     }
 
     /// Whether a blob came over the data plane or was made here. (A page that is fetched may become one of an
@@ -212,7 +223,7 @@ impl Contents {
     fn take(&mut self, record: Record) {
         match record {
             Record::Blob { root, bytes } => {
-                self.blobs.insert(root, bytes.into());
+                self.blobs.insert(root, Blob::new(bytes.into()));
             }
             Record::Signed(signed) => {
                 self.signed.insert(signed.content.slot, signed);

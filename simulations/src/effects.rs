@@ -101,6 +101,7 @@ impl World {
             }
             Output::Publish(message) => {
                 let to: Vec<PeerKey> = self.peers[peer].met.keys().map(|met| self.peers[*met].key).collect();
+                self.wire.published(message.to_bytes().len() as u64, to.len());
                 return self.send(peer, &to, message);
             }
             Output::Fetch { root, length, sources } => self.fetch(peer, root, length, &sources),
@@ -127,6 +128,7 @@ impl World {
                 self.peers[peer].orders += 1;
                 let duration = self.peers[peer].duration(self.now, &work, &mut self.steps);
                 if matches!(work, Work::Train { .. }) {
+                    self.look_ahead(peer);
                     self.peers[peer].trained = self.peers[peer].trained + duration;
                 }
                 let done = self.now + duration + self.exchange_work(&work);
@@ -338,7 +340,7 @@ impl World {
         let (name, stream) = (job.name(), job.stream());
         let known = self.candidates.iter().find(|(known, _)| *known == name && !odd);
         if let Some((_, computed)) = known
-            && job.blobs().iter().all(|root| disk.blob(root).is_some())
+            && job.blobs().iter().all(|root| disk.handle(root).is_some())
         {
             let mut computed = computed.clone();
             computed.sample = job.read_sample(&mut |root| read(disk, root));
@@ -366,6 +368,7 @@ impl World {
 
     fn transmit_bytes(&mut self, from: usize, to: usize, bytes: Arc<[u8]>, reply: bool) {
         self.peers[from].traffic.messages_sent += bytes.len() as u64;
+        self.wire.sent(bytes.len() as u64);
         for delay in self.network.message(from, to) {
             let bytes = bytes.clone();
             self.schedule(self.now + delay, Scheduled::Deliver { from, to, bytes, reply });

@@ -94,6 +94,7 @@ impl World {
                 continue;
             }
             self.peers[peer].traffic.messages_sent += length;
+            self.wire.sent(length);
             for delay in self.network.message(peer, to) {
                 self.schedule(self.now + delay, Scheduled::Gossip { from: peer, to, name });
             }

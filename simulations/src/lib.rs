@@ -35,6 +35,7 @@
 
 #[doc(hidden)]
 pub mod adversary;
+mod blobs;
 pub mod checkers;
 #[allow(unreachable_pub)]
 mod clock;
@@ -59,6 +60,7 @@ mod input;
 mod meeting;
 pub mod network;
 mod overdue;
+mod own_code;
 pub mod peer;
 #[doc(hidden)]
 pub mod random;
@@ -82,6 +84,7 @@ mod topology;
 #[allow(unreachable_pub)]
 mod transfers;
 mod updates;
+mod wire;
 pub mod world;
 
 pub use setup::{Lie, PeerSetup, Setup};

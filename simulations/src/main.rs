@@ -32,6 +32,13 @@ enum Command {
         #[command(flatten)]
         extra: commands::run::ExtraOptions,
     },
+    /// Try a PyTorch script as several peers, without a scenario file
+    #[command(
+        after_help = "Examples:\n  driftless-sim script --peers 8 train.py --epochs 2\n  driftless-sim script --peers 3 \
+             train.py --data 'site-{peer}.csv'\n\nThis runs the script's code, with the Python that DRIFTLESS_PYTHON names or else the \
+             one on the PATH. The output folder has the scenario.toml of the run; docs/research/own-model.md says more."
+    )]
+    Script(commands::script::Arguments),
     /// Run a scenario with every combination of values for some of its fields
     #[command(after_help = "Examples:\n  driftless-sim sweep simulations/studies/methods-on-adsl.toml\n  \
          driftless-sim sweep simulations/scenarios/lan-lab.toml --vary method=muloco,co2 --vary \
@@ -131,6 +138,7 @@ fn main() -> ExitCode {
     let result = match &arguments.command {
         Command::Run { arguments, extra } => commands::run::run_with(arguments, extra),
         Command::Sweep { arguments, extra } => commands::sweep::run_with(arguments, extra),
+        Command::Script(arguments) => commands::script::run(arguments),
         Command::Search(arguments) => commands::search::run(arguments),
         Command::Traces(arguments) => commands::traces::run(arguments),
         #[cfg(feature = "mutants")]

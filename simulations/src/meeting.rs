@@ -49,6 +49,9 @@ impl World {
             Some(life) => self.peers[who].met.insert(whom, life),
             None => self.peers[who].met.remove(&whom),
         };
+        if now.is_some() && now != before {
+            self.wire.connected();
+        }
         match (before, now) {
             (None, Some(_)) => self.input(who, Input::Connected(key)),
             (Some(_), None) => self.input(who, Input::Disconnected(key)),

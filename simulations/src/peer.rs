@@ -19,6 +19,7 @@ use crate::engine::{EngineKind, PeerTask, SimEngine};
 use crate::gossip::Heard;
 use crate::happening::Scheduled;
 use crate::network::Reach;
+use crate::own_code::{AnyWorker, Running};
 use crate::random::Random;
 use crate::setup::PeerSetup;
 
@@ -73,7 +74,9 @@ pub struct Peer {
     /// What its session takes for the time.
     pub(crate) clock: Clock,
     pub(crate) session: Option<Session>,
-    pub(crate) worker: Option<Worker<SimEngine>>,
+    /// Its script, which outlasts its session until the run ends.
+    pub(crate) script: Option<Running>,
+    pub(crate) worker: Option<AnyWorker>,
     /// Counts restarts. Events scheduled before a restart are void.
     pub(crate) life: u32,
     /// The peers that it believes are connected, each with its restart count at the time of connecting.
@@ -132,6 +135,7 @@ impl Peer {
             unreadable: false,
             clock: Clock::new(Time(0), 0),
             session: None,
+            script: None,
             worker: None,
             life: 0,
             met: BTreeMap::new(),
@@ -161,15 +165,20 @@ impl Peer {
         charter: &Arc<Charter>,
         genesis: &State,
     ) -> Result<(), SetupError> {
-        let engine =
-            SimEngine::new(&self.setup.engine, charter).map_err(|error| SetupError(error.to_string()))?;
-        let worker = Worker::new(engine, charter).map_err(|error| SetupError(error.to_string()))?;
-        self.worker = Some(worker);
+        let has_engine = self.setup.engine.script().is_none();
+        if has_engine {
+            let engine =
+                SimEngine::new(&self.setup.engine, charter).map_err(|error| SetupError(error.to_string()))?;
+            let worker = Worker::new(engine, charter).map_err(|error| SetupError(error.to_string()))?;
+            self.worker = Some(AnyWorker::BuiltIn(Box::new(worker)));
+        }
         self.switched.push((now, true));
         self.clock = Clock::new(now, self.setup.drift);
         let now = self.clock.local(now);
         let (charter, signer, options) = (charter.clone(), self.signer.clone(), self.setup.options.clone());
         let mut recovered = self.disk.recover();
+        // A script has its own checkpoint.
+        recovered.checkpoint.take_if(|_| !has_engine);
         if let Some(seed) = self.flip.take() {
             let whole = recovered.snapshot.take();
             let mut snapshot = whole.unwrap_or(Snapshot { block: None, state: genesis.clone() });
@@ -177,7 +186,8 @@ impl Peer {
             self.odd = true;
             recovered.snapshot = Some(snapshot);
         }
-        let mut session = Session::restore(now, charter, signer, options, || genesis.clone(), recovered);
+        let mut session =
+            Session::restore_with(now, charter, signer, options, || genesis.clone(), recovered, has_engine);
         session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
         if let EngineKind::CpuWith(PeerTask { shard: Some(shard), .. }) = &self.setup.engine {
             session.declare_rows(u32::try_from(shard.len()).unwrap_or(u32::MAX));
@@ -201,6 +211,7 @@ impl Peer {
             Some(_) => self.disk.crash_full(),
             None => self.disk.crash(random),
         }
+        self.script.take_if(|_| self.session.is_some());
         self.crashes += 1;
         self.stop(now);
     }

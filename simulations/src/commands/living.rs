@@ -18,6 +18,8 @@ enum End {
     Duration,
     Limit,
     Violation,
+    /// A script or a compressor failed.
+    OwnCode,
     /// The voters left, or finished the session before it reached its tokens.
     Stopped,
 }
@@ -38,19 +40,24 @@ pub(super) fn simulate(
             Ok(true) => end = End::Tokens,
             Err(violation) => (end, error) = (End::Violation, Some(violation)),
         }
-        match validator.validate(world) {
-            Ok(validation) => curve.push(validation),
+        // A script validates when it chooses.
+        match (!world.own.has_script()).then(|| validator.validate(world)).transpose() {
+            Ok(validation) => curve.extend(validation),
             Err(failure) => error = error.or(Some(format!("cannot compute the validation loss: {failure}"))),
         }
         if end == End::Tokens || error.is_some() {
             break;
         }
     }
-    let error = error.or_else(|| unfinished(world, timing, end));
-    (
-        summary(world, timing, end, &curve, error.as_deref()),
-        error.map(CommandError::Failed).map_or(Ok(()), Err),
-    )
+    let mut error = error.or_else(|| unfinished(world, timing, end));
+    let failure = if error.is_none() { world.finish_scripts().err() } else { world.own.failure.take() };
+    if failure.is_some() {
+        (end, error) = (End::OwnCode, failure);
+    }
+    curve.extend(world.script_curve());
+    let mut summary = summary(world, timing, end, &curve, error.as_deref());
+    world.add_script_metrics(&mut summary);
+    (summary, error.map(CommandError::Failed).map_or(Ok(()), Err))
 }
 
 /// Runs until `stop`. Returns whether the session ended before that.
@@ -91,22 +98,29 @@ fn summary(world: &World, timing: &Timing, end: End, curve: &[Validation], error
         let is_behind = peer.head().is_none_or(|(height, _)| height < control.height);
         peer.head() == Some((control.height, digest)) || is_behind && peer.ending() != Some(Ending::Complete)
     });
-    let is_early = world.charter().manifest.stop_at.is_none_or(|tokens| control.counted_tokens < tokens);
+    let is_early = match world.charter().features.pooled_epochs {
+        Some(_) => control.changed_end().is_some() || !world.charter().is_complete(control),
+        None => world.charter().manifest.stop_at.is_none_or(|tokens| control.counted_tokens < tokens),
+    };
     let end = if end == End::Tokens && is_early { End::Stopped } else { end };
     let seconds = world.now().0 as f64 / 1e6;
     let last = curve.last().filter(|last| last.seconds >= seconds);
     let reaches =
         |point: &&Validation| point.loss.zip(timing.target).is_some_and(|(loss, target)| loss <= target);
     let reached = curve.iter().find(reaches);
+    let warning = crate::report::nothing_counted(world).or_else(|| world.script_warning());
+    let warning = warning.filter(|_| !matches!(end, End::Violation | End::OwnCode));
     json!({
         "event": "summary", "error": error, "ended_by": end, "seed": world.seed, "heights": control.height,
         "tokens": control.counted_tokens, "seconds": seconds, "digest": digest.to_string(),
         "replicas_identical": identical, "trace": world.trace().to_string(), "events": world.happened(),
         "bytes_sent": world.bytes_sent(), "roles": world.roles(), "refused_peers": world.topology.refused(),
+        "wire_bytes": world.bytes_sent() + world.wire.0,
         "counted_share": world.counted_share(), "steps_per_contribution": world.steps_per_contribution(),
         "loss_source": world.loss_source(), "validation": curve,
         "validation_loss": last.and_then(|last| last.loss),
         "validation_accuracy": last.and_then(|last| last.accuracy),
+        "warning": warning,
         "target_loss": timing.target,
         "seconds_to_target": reached.map(|point| point.seconds),
         "tokens_to_target": reached.map(|point| point.tokens),

@@ -17,6 +17,7 @@ pub mod record;
 pub mod replay;
 pub mod replay_fedcompass;
 pub mod run;
+pub mod script;
 pub mod search;
 pub mod sweep;
 pub mod table;

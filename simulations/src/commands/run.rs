@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::CommandError;
 use super::living::simulate;
 use crate::faults;
-use crate::report::{Run, check_folder};
+use crate::report::{ModelOutput, Run, check_folder};
 use crate::scenario::{Plan, Scenario, ScenarioError, Timing};
 use crate::setup::Setup;
 use crate::world::{LossSource, World};
@@ -87,6 +87,7 @@ struct Prepared {
     /// The scenario's text.
     text: String,
     inputs: Inputs,
+    model: ModelOutput,
     out: Option<PathBuf>,
 }
 
@@ -102,10 +103,31 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 #[doc(hidden)]
 pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), CommandError> {
     let prepared = match &arguments.scenario {
-        Some(path) => read(arguments, extra, path)?,
+        Some(path) => {
+            let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
+            prepare(
+                with_options(arguments, extra, text).map_err(wrong_in(path))?,
+                path,
+                arguments.out.clone(),
+            )?
+        }
         None => make(arguments, extra)?,
     };
-    let Prepared { plan, timing, .. } = &prepared;
+    execute(&prepared, arguments.plot.is_some(), arguments.json)
+}
+
+/// Runs a scenario that was written for the file at `path`.
+pub(super) fn run_text(
+    text: String,
+    path: &Path,
+    out: Option<PathBuf>,
+    as_json: bool,
+) -> Result<(), CommandError> {
+    execute(&prepare(text, path, out)?, false, as_json)
+}
+
+fn execute(prepared: &Prepared, has_plots: bool, as_json: bool) -> Result<(), CommandError> {
+    let Prepared { plan, timing, .. } = prepared;
     let mut world = plan.world().map_err(|error| CommandError::Usage(error.to_string()))?;
     let (begun, mut reported) = (Instant::now(), Instant::now());
     let (summary, over) = simulate(&mut world, timing, &mut |world| {
@@ -120,23 +142,35 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
              (`network.connection-limit`)"
         );
     }
+    if let Some(warning) = summary["warning"].as_str() {
+        eprintln!("warning: {warning}");
+    }
     if let Some(out) = &prepared.out {
-        let Prepared { name, about, text, .. } = &prepared;
+        let Prepared { name, about, text, .. } = prepared;
         let run =
             Run { name, about, scenario: text, regions: &plan.regions, summary: &summary, world: &world };
-        run.write(out, arguments.plot.is_some()).map_err(CommandError::Failed)?;
+        run.write(out, has_plots).map_err(CommandError::Failed)?;
         plan.save_manifest(out, &prepared.inputs).map_err(CommandError::Failed)?;
+        prepared.model.save(&world, out, &prepared.inputs).map_err(CommandError::Failed)?;
         eprintln!("wrote the report to {}", out.join("report.html").display());
     }
-    print_summary(arguments, &world, &summary);
+    if let Some(output) = world.script_output().filter(|_| over.is_ok()) {
+        eprintln!("the script of peer 0 has printed:\n{}", driftless_output::printable(&output));
+    }
+    print_summary(as_json, &world, &summary);
     over
 }
 
-/// Reads a scenario and applies the options to its text, so that the output folder shows exactly what
-/// ran.
-fn read(arguments: &Arguments, extra: &ExtraOptions, path: &Path) -> Result<Prepared, CommandError> {
-    let mut text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
-    let wrong = |error: ScenarioError| CommandError::Failed(format!("{}, {error}", path.display()));
+fn wrong_in(path: &Path) -> impl Fn(ScenarioError) -> CommandError + Copy {
+    move |error| CommandError::Failed(format!("{}, {error}", path.display()))
+}
+
+/// Applies the options to a scenario's text, so that the output folder shows exactly what ran.
+fn with_options(
+    arguments: &Arguments,
+    extra: &ExtraOptions,
+    mut text: String,
+) -> Result<String, ScenarioError> {
     let time = |value: Option<u64>| value.map(|seconds| format!("{seconds}s"));
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     for (field, value) in [
@@ -146,13 +180,18 @@ fn read(arguments: &Arguments, extra: &ExtraOptions, path: &Path) -> Result<Prep
         ("duration", time(extra.duration)),
     ] {
         if let Some(value) = value {
-            text = Scenario::vary(&text, field, &value).map_err(wrong)?;
+            text = Scenario::vary(&text, field, &value)?;
         }
     }
+    Ok(text)
+}
+
+fn prepare(text: String, path: &Path, out: Option<PathBuf>) -> Result<Prepared, CommandError> {
+    let wrong = wrong_in(path);
     let scenario = Scenario::parse(&text).map_err(wrong)?.located_at(path);
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
     let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
-    let out = arguments.out.clone().unwrap_or_else(folder);
+    let out = out.unwrap_or_else(folder);
     check_folder(&out, path, &text).map_err(CommandError::Failed)?;
     let (plan, chosen) = scenario.plan_with_choices().map_err(wrong)?;
     if let Some(warning) = chosen.warning {
@@ -165,6 +204,7 @@ fn read(arguments: &Arguments, extra: &ExtraOptions, path: &Path) -> Result<Prep
         plan,
         timing: scenario.timing(),
         inputs: Inputs::new([path]).and(scenario.input_files()),
+        model: scenario.model_output(),
         out: Some(out),
         name: scenario.name,
         about: scenario.about,
@@ -198,6 +238,7 @@ fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, Command
         about: String::new(),
         text: String::new(),
         inputs: Inputs::default(),
+        model: ModelOutput::default(),
         out: arguments.out.clone(),
     })
 }
@@ -213,8 +254,8 @@ fn progress(world: &World, timing: &Timing, begun: Instant) -> String {
     format!("{counted}{goal} tokens after {now:.0} virtual seconds{left}")
 }
 
-fn print_summary(arguments: &Arguments, world: &World, summary: &Value) {
-    if arguments.json {
+fn print_summary(as_json: bool, world: &World, summary: &Value) {
+    if as_json {
         return say!("{summary}");
     }
     say!(

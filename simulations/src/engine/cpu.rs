@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use driftless_compute::{
-    Batch, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions,
-    Example, Split, Table, TrainError, Trainer,
+    CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions, Example,
+    TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
@@ -27,8 +27,6 @@ pub struct CpuEngine {
     own: u64,
     /// The peer's part of a split dataset.
     shard: Option<Shard>,
-    /// The dataset to validate on, if the trainer's has no validation set.
-    validation: Option<Data>,
     /// The frozen base model of LoRA.
     base: Option<Arc<Vec<f32>>>,
 }
@@ -62,7 +60,7 @@ impl CpuEngine {
         let shape = shape_of(&charter.manifest.model);
         let example =
             Example::of(&shape).ok_or_else(|| other("the simulator has no dataset for this model"))?;
-        CpuEngine::on(charter, Data::embedded(example.bytes, &shape, charter.manifest.seed), 1)
+        CpuEngine::on(charter, Data::embedded(example.bytes, &shape, charter.manifest.seed).map(Arc::new), 1)
     }
 
     /// The same with `threads` threads on the files of a real session. Text is read as byte tokens.
@@ -75,30 +73,17 @@ impl CpuEngine {
         threads: usize,
     ) -> Result<CpuEngine, EngineFailure> {
         let shape = shape_of(&charter.manifest.model);
-        CpuEngine::on(charter, Data::open(files, &shape, charter.manifest.seed), threads)
+        CpuEngine::on(charter, Data::open(files, &shape, charter.manifest.seed).map(Arc::new), threads)
     }
 
     /// An engine for a peer's part of a scenario's task. All peers validate on the same samples.
     pub(super) fn on_task(charter: &Charter, part: &PeerTask) -> Result<CpuEngine, EngineFailure> {
-        let seed = charter.manifest.seed;
-        let data = part.task.open(&shape_of(&charter.manifest.model), seed).map_err(other)?;
-        let mut engine = match &data {
-            // A shard names rows, so the trainer needs them unshuffled.
-            Data::Rows(table)
-                if part.shard.is_some()
-                    && let Batch::Rows { features, labels } =
-                        table.rows(0..table.training_rows() as usize) =>
-            {
-                let rows =
-                    Table::of_rows(features.to_vec(), labels.to_vec(), table.shape(), Split::Whole, seed);
-                let engine = CpuEngine::on(charter, Ok(rows.map_err(other)?.into()), 1)?;
-                CpuEngine { validation: Some(data), ..engine }
-            }
-            _ => CpuEngine::on(charter, Ok(data), 1)?,
-        };
+        let dataset =
+            part.task.dataset(&shape_of(&charter.manifest.model), charter.manifest.seed).map_err(other)?;
+        let mut engine = CpuEngine::on(charter, Ok(dataset.data.clone()), 1)?;
         engine.shard = part.shard.as_ref().map(|samples| {
             let random = Random::new(samples.first().copied().unwrap_or(0), "order of a shard");
-            Shard { samples: samples.to_vec(), random }
+            Shard { samples: dataset.positions(samples), random }
         });
         if let Weights::Frozen(base) = &part.task.weights {
             engine.trainer.engine_mut().set_base(base.clone());
@@ -109,7 +94,7 @@ impl CpuEngine {
 
     fn on(
         charter: &Charter,
-        data: Result<Data, DataError>,
+        data: Result<Arc<Data>, DataError>,
         threads: usize,
     ) -> Result<CpuEngine, EngineFailure> {
         let data = data.map_err(other)?;
@@ -117,9 +102,9 @@ impl CpuEngine {
         let options = EngineOptions { threads, batch: batch as usize, optimizer };
         let engine =
             ComputeEngine::new(trained_shape_of(&charter.manifest.model), options).map_err(failure)?;
-        let trainer = Trainer::new(engine, data).map_err(other)?;
+        let trainer = Trainer::with_shared_data(engine.into(), data).map_err(other)?;
         let schedule = LearningRates::of(&charter.manifest);
-        Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None, base: None })
+        Ok(CpuEngine { trainer, schedule, own: 0, shard: None, base: None })
     }
 
     fn positions(&mut self, samples: &Samples, steps: usize) -> Vec<u64> {
@@ -213,11 +198,7 @@ impl Engine for CpuEngine {
     }
 
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
-        let found = match &self.validation {
-            Some(data) => driftless_compute::evaluate(self.trainer.engine_mut(), data, windows),
-            None => self.trainer.evaluate(windows),
-        };
-        let found = found.map_err(failure)?;
+        let found = self.trainer.evaluate(windows).map_err(failure)?;
         Ok(Evaluation { loss: found.loss, accuracy: found.accuracy })
     }
 

@@ -3,6 +3,7 @@
 
 mod cost;
 mod cpu;
+pub(crate) mod shared_data;
 mod stand_in;
 pub(crate) mod task;
 
@@ -65,6 +66,9 @@ impl SimEngine {
             EngineKind::Cpu => SimEngine::Cpu(Box::new(CpuEngine::new(charter)?)),
             EngineKind::CpuOn(text) => {
                 SimEngine::Cpu(Box::new(CpuEngine::on_files(charter, std::slice::from_ref(text), 1)?))
+            }
+            EngineKind::CpuWith(task) if task.script.is_some() => {
+                return Err(EngineFailure::Other("only its script can run this model".into()));
             }
             EngineKind::CpuWith(task) => SimEngine::Cpu(Box::new(CpuEngine::on_task(charter, task)?)),
             EngineKind::StandIn { landscape, breaks_at } => {

@@ -11,6 +11,9 @@ use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
 use tempfile::TempDir;
 
+use super::shared_data::SharedData;
+use crate::own_code::{Compressor, Script};
+
 /// Where the samples come from.
 #[derive(Debug)]
 pub(crate) enum Source {
@@ -50,6 +53,7 @@ impl std::fmt::Debug for Weights {
 pub(crate) struct Task {
     pub source: Source,
     pub weights: Weights,
+    pub shared: SharedData,
     /// Holds converted texts and the token cache.
     pub scratch: TempDir,
     /// Whether the scenario has `real-costs`.
@@ -58,7 +62,7 @@ pub(crate) struct Task {
 
 impl Task {
     /// Opens the whole dataset. `seed` determines the order of its samples.
-    pub(crate) fn open(&self, shape: &Shape, seed: [u8; 32]) -> Result<Data, DataError> {
+    pub(super) fn open(&self, shape: &Shape, seed: [u8; 32]) -> Result<Data, DataError> {
         match &self.source {
             Source::Embedded(bytes) => Data::embedded(bytes, shape, seed),
             Source::Files(files) => Data::open(files, shape, seed),
@@ -90,6 +94,11 @@ pub struct PeerTask {
     /// The training samples that only this peer has, if the dataset is split: rows of a table, or windows of a
     /// text's first epoch.
     pub(crate) shard: Option<Arc<[u64]>>,
+    /// The files or the values of a column that those samples belong to, in a split by either.
+    pub(crate) part: String,
+    /// The script that trains in the place of the built-in engine, and reads its own data.
+    pub(crate) script: Option<Arc<Script>>,
+    pub(crate) compressor: Option<Arc<Compressor>>,
 }
 
 impl PartialEq for PeerTask {

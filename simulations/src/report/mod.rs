@@ -9,15 +9,22 @@
 //! | `heights.csv` | every height: when it was decided, what it closed, who was counted |
 //! | `validation.csv` | every validation: time, tokens, bytes, loss and the loss's source |
 //! | `peers.csv` | every peer: work, bytes, how it ended |
+//! | `split-peers.csv`, `split-rows.csv` | which peer had which samples, if the dataset is split |
+//! | `final-model/` | the last certified model, which only the commands save |
+//! | `script-output/` | what each peer's script has printed |
 //! | `report.html` | all of it on one page without external files |
 
 mod charts;
 mod events;
+mod model;
+mod nothing_counted;
 mod page;
 mod series;
+mod split;
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use driftless_output::{Inputs, OutputFile, without_formula};
 use serde_json::Value;
@@ -26,6 +33,8 @@ use crate::scenario::Scenario;
 use crate::world::World;
 
 pub use charts::Chart;
+pub(crate) use model::{MODEL_FOLDER, ModelOutput};
+pub(crate) use nothing_counted::nothing_counted;
 
 /// A finished run.
 #[derive(Clone, Copy)]
@@ -55,6 +64,7 @@ impl Run<'_> {
         let write = |name: &str, text: &str| write_file(&folder.join(name), text, &Inputs::default());
         // The summary of an earlier run must not mark this one as complete.
         let _ = std::fs::remove_file(folder.join("summary.json"));
+        remove_optional_files(folder)?;
         let charts = series::charts(self.world, self.summary);
         if !self.scenario.is_empty() {
             write("scenario.toml", self.scenario)?;
@@ -63,6 +73,11 @@ impl Run<'_> {
         write("heights.csv", &heights(self.world))?;
         write("validation.csv", &validations(self.summary))?;
         write("peers.csv", &self.peers())?;
+        split::FILES
+            .iter()
+            .zip(split::record(self.world)?)
+            .try_for_each(|(name, text)| write(name, &text))?;
+        self.world.save_script_output(folder)?;
         if plots {
             charts.iter().try_for_each(|chart| write(&format!("{}.svg", chart.name), &chart.svg()))?;
         }
@@ -102,6 +117,24 @@ impl Run<'_> {
     }
 }
 
+/// The files in a run's folder that not every run writes.
+fn optional_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    model::files(folder)
+        .into_iter()
+        .chain(split::FILES.map(|name| folder.join(name)))
+        .filter(|path| path.is_file())
+}
+
+/// Removes the model and the split of an earlier run, which must not pass for those of the next one.
+pub(crate) fn remove_optional_files(folder: &Path) -> Result<(), String> {
+    for path in optional_files(folder) {
+        std::fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    // It stays if the user has put other files into it.
+    let _ = std::fs::remove_dir(folder.join(MODEL_FOLDER));
+    Ok(())
+}
+
 /// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file
 /// `source` or the files that it names.
 pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(), String> {
@@ -118,6 +151,7 @@ pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(
     existing
         .filter(|entry| entry.file_name().to_str().is_some_and(is_replaced))
         .map(|entry| entry.path())
+        .chain(optional_files(folder))
         .try_for_each(|path| inputs.check(&path).map_err(|error| format!("{}: {error}", path.display())))
 }
 
@@ -136,16 +170,31 @@ pub(crate) fn csv_cell(text: &str) -> String {
     }
 }
 
+/// The columns for a script's own metrics in these validations, such as `metrics.f1`.
+pub(crate) fn metric_columns<'a>(validations: impl IntoIterator<Item = &'a Value>) -> Vec<String> {
+    let metrics = validations.into_iter().filter_map(|point| point["metrics"].as_object());
+    let names: BTreeSet<&String> = metrics.flat_map(|metrics| metrics.keys()).collect();
+    names.into_iter().map(|name| format!("metrics.{name}")).collect()
+}
+
+/// A column of a summary or a validation: a field, or a field of an object as in `metrics.f1`.
+pub(crate) fn column<'a>(value: &'a Value, name: &str) -> &'a Value {
+    name.split_once('.').map_or(&value[name], |(object, field)| &value[object][field])
+}
+
 fn validations(summary: &Value) -> String {
     const COLUMNS: [&str; 6] = ["seconds", "height", "tokens", "bytes_sent", "loss", "accuracy"];
     let source = summary["loss_source"].as_str().unwrap_or_default();
-    let mut text = format!("{},loss_source\n", COLUMNS.join(","));
-    for point in summary["validation"].as_array().into_iter().flatten() {
-        let cells =
-            COLUMNS.map(|column| point[column].as_number().map_or_else(String::new, ToString::to_string));
-        let _ = writeln!(text, "{},{source}", cells.join(","));
+    let points = || summary["validation"].as_array().into_iter().flatten();
+    let metrics = metric_columns(points());
+    let mut text = format!("{},loss_source", COLUMNS.join(","));
+    text.extend(metrics.iter().map(|name| format!(",{}", csv_cell(name))));
+    for point in points() {
+        let cell = |name: &str| column(point, name).as_number().map_or_else(String::new, ToString::to_string);
+        let _ = write!(text, "\n{},{source}", COLUMNS.map(cell).join(","));
+        text.extend(metrics.iter().map(|name| format!(",{}", cell(name))));
     }
-    text
+    text + "\n"
 }
 
 fn heights(world: &World) -> String {

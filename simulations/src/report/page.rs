@@ -3,9 +3,9 @@
 use driftless_output::{Cell, Page};
 use serde_json::Value;
 
-use super::Run;
 use super::charts::Chart;
-use super::series::{Row, rows};
+use super::series::{Row, metric, rows};
+use super::{Run, metric_columns};
 use crate::world::LossSource;
 
 pub(super) fn page(run: &Run<'_>, charts: &[Chart]) -> String {
@@ -26,6 +26,9 @@ pub(super) fn page(run: &Run<'_>, charts: &[Chart]) -> String {
     page.heading("Plots");
     for chart in charts {
         page.figure(chart.title, chart.svg());
+    }
+    for name in metric_columns(run.summary["validation"].as_array().into_iter().flatten()) {
+        page.figure(format!("{name} against time"), metric(run.summary, &name).svg());
     }
     add_peers(page.heading("Peers"), &rows(run.world, run.regions));
     if !run.scenario.is_empty() {

@@ -63,6 +63,7 @@ pub(super) fn rows(world: &World, regions: &[String]) -> Vec<Row> {
 pub(super) fn charts(world: &World, summary: &Value) -> Vec<Chart> {
     let (losses, source) = (losses(world), world.loss_source());
     let Labels { titles: [by_tokens, by_time, by_bytes], unit, training } = Labels::of(source);
+    let unit = if world.charter().manifest.model.is_external() { "the script's loss" } else { unit };
     let against = |x: fn(&Loss) -> f64, column: &str, scale: f64| {
         let points = losses.iter().filter_map(|point| Some((x(point), point.training?))).collect();
         let point = |point: &Value| Some((point[column].as_f64()? / scale, point["loss"].as_f64()?));
@@ -100,6 +101,14 @@ pub(super) fn charts(world: &World, summary: &Value) -> Vec<Chart> {
             kind: Kind::Cells { rows: world.peers().len(), cells: counted(world) },
         },
     ]
+}
+
+/// The plot of one of a script's own metrics, which is named by its column.
+pub(super) fn metric(summary: &Value, name: &str) -> Chart {
+    let point = |point: &Value| Some((point["seconds"].as_f64()?, super::column(point, name).as_f64()?));
+    let points = summary["validation"].as_array().into_iter().flatten().filter_map(point).collect();
+    let kind = Kind::Lines(vec![Line { name: name.into(), points }]);
+    Chart { name: "metric", title: "A metric of the script", x: "virtual seconds", y: "", kind }
 }
 
 /// The texts of the loss plots, which say where the losses come from.

@@ -31,6 +31,14 @@ pub(crate) struct Chosen {
     pub warning: Option<String>,
 }
 
+impl Chosen {
+    /// Adds a line to the warning.
+    pub(super) fn warn(&mut self, text: String) {
+        let line = format!("warning: {}", driftless_output::printable(&text));
+        self.warning = Some(self.warning.take().into_iter().chain([line]).collect::<Vec<_>>().join("\n"));
+    }
+}
+
 /// What the manifests of all methods have in common.
 struct Draft<'a> {
     scenario: &'a Scenario,
@@ -54,6 +62,9 @@ impl Scenario {
         ];
         if let Some((key, reason)) = owned.iter().find(|(key, _)| self.session.contains_key(*key)) {
             return Err(wrong(&format!("session.{key}"), format!("cannot be set here: {reason}")));
+        }
+        if let Some(script) = &self.script {
+            return self.configure_script(script, setup);
         }
         let task = self.task()?;
         if self.real_costs && task.is_none() {
@@ -89,7 +100,7 @@ impl Scenario {
                 Ok::<_, ScenarioError>((manifest, Chosen { warning, ..chosen }))
             })
         };
-        let (manifest, chosen) = match choice {
+        let (manifest, mut chosen) = match choice {
             None => (
                 draft.finished(&draft.with_preset(None, None)?, self.session.clone(), None)?,
                 Chosen::default(),
@@ -116,7 +127,7 @@ impl Scenario {
         (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest, batch), manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
-            task.assign(&mut setup.peers, self.split, self.seed)?;
+            self.assign(task, setup, &mut chosen)?;
         }
         Ok(chosen)
     }

@@ -1,6 +1,7 @@
 //! Scenarios: simulations described in TOML. `docs/research/scenarios.md` is their reference.
 
 mod changes;
+mod compressor;
 #[allow(unreachable_pub)]
 mod cost;
 #[allow(unreachable_pub)]
@@ -11,6 +12,7 @@ mod method;
 #[allow(unreachable_pub)]
 mod peers;
 mod plan;
+mod script;
 mod split;
 mod task;
 mod timing;
@@ -18,6 +20,7 @@ mod traces;
 mod vary;
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use driftless_protocol::agreed::manifest::text;
 use driftless_protocol::basics::quantity::field;
@@ -25,11 +28,15 @@ use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::codec::Codec;
 use serde::Deserialize;
 
+use crate::own_code::Launcher;
+use crate::report::ModelOutput;
 use crate::setup::DETECTION;
+use compressor::CompressorForm;
 use cost::CostForm;
 use faults::FaultForm;
 use method::MethodChoice;
 use peers::PeersForm;
+use script::ScriptForm;
 use split::Split;
 pub(crate) use timing::Timing;
 
@@ -53,6 +60,10 @@ pub struct Scenario {
     /// The model that the product's engine trains. Without it and without a dataset, a stand-in is trained.
     #[serde(default)]
     pub model: Option<String>,
+    /// The PyTorch script that trains in the place of `model`.
+    script: Option<ScriptForm>,
+    /// The Python function that compresses updates in the place of the codec.
+    compressor: Option<CompressorForm>,
     /// The dataset's files; a bundled dataset if there are none.
     #[serde(default, deserialize_with = "one_or_many")]
     data: Vec<PathBuf>,
@@ -103,6 +114,8 @@ pub struct Scenario {
     /// The validation loss for which the time, tokens and bytes are reported.
     #[serde(default)]
     target_loss: Option<f64>,
+    /// Whether the final model is among the results, as it is by default.
+    save_model: Option<bool>,
     /// Whether the deadline may cut the period short.
     #[serde(default)]
     allow_short_periods: bool,
@@ -120,6 +133,9 @@ pub struct Scenario {
     /// The folder that the scenario's paths are relative to.
     #[serde(skip)]
     folder: PathBuf,
+    /// Keeps Python running between the plans and the runs of a sweep.
+    #[serde(skip)]
+    launcher: OnceLock<Result<Arc<Launcher>, String>>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -280,7 +296,9 @@ impl Scenario {
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
         let invalid = |error| ScenarioError::Toml(text::explain(text, &error));
         let scenario: Scenario = toml::from_str(text).map_err(invalid)?;
-        scenario.with_end(&toml::from_str(text).map_err(invalid)?)
+        let written = toml::from_str(text).map_err(invalid)?;
+        scenario.check_script_fields(&written)?;
+        scenario.with_end(&written)
     }
 
     /// Makes the scenario's paths relative to the folder of its file, instead of the working directory.
@@ -294,11 +312,22 @@ impl Scenario {
         self.folder.join(path)
     }
 
+    pub(crate) fn model_output(&self) -> ModelOutput {
+        let pretrained = self.from.as_deref().map(|from| self.path(from));
+        ModelOutput { is_skipped: self.save_model == Some(false), pretrained }
+    }
+
     /// The files and folders that a run reads.
     pub(crate) fn input_files(&self) -> Vec<PathBuf> {
         let named = self.data.iter().chain(&self.tokenizer).chain(&self.from);
         let named: Vec<PathBuf> = named.map(|path| self.path(path)).collect();
-        [driftless_compute::with_labels(&named), self.trace_files()].concat()
+        [
+            driftless_compute::with_labels(&named),
+            self.trace_files(),
+            self.script_files(),
+            self.compressor_files(),
+        ]
+        .concat()
     }
 }
 

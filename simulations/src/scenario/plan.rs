@@ -98,12 +98,16 @@ impl Scenario {
             }
             _ => {}
         }
-        self.links(&mut setup, &regions)?;
-        // The choice of a method depends on the bandwidth at the start, which a trace may set.
-        self.apply_traces(&mut setup)?;
-        let chosen = self.configure(&mut setup)?;
-        self.fit_budget(&mut setup);
-        self.fit_deadline(&mut setup)?;
+        let mut warnings = Vec::new();
+        self.links(&mut setup, &regions, &mut warnings)?;
+        self.apply_traces(&mut setup, &mut warnings)?;
+        let mut chosen = self.with_median_bandwidths(&mut setup, |setup| self.configure(setup))?;
+        warnings.into_iter().for_each(|warning| chosen.warn(warning));
+        if self.script.is_none() {
+            self.fit_budget(&mut setup);
+            self.fit_deadline(&mut setup)?;
+        }
+        self.add_compressor(&mut setup)?;
         let overhead = if self.network.overhead { ON_A_LINE } else { 1.0 };
         divide_bandwidths(&mut setup, overhead / LossyPath { loss: self.network.loss }.carried());
         let mut wishes = Vec::new();
@@ -141,7 +145,12 @@ impl Scenario {
         Setup { elected: self.committee == CommitteeForm::Elected, quorum, ..Setup::small(self.seed, 0) }
     }
 
-    fn links(&self, setup: &mut Setup, regions: &[String]) -> Result<(), ScenarioError> {
+    fn links(
+        &self,
+        setup: &mut Setup,
+        regions: &[String],
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ScenarioError> {
         let network = &self.network;
         let loss = per_mille("network.loss", network.loss)?;
         let duplicated = per_mille("network.duplicated", network.duplicated)?;
@@ -154,7 +163,7 @@ impl Scenario {
             }
             setup.faults.push((Time(0), Fault::ConnectionLimit(limit)));
         }
-        self.apply_latencies(setup, regions)?;
+        self.apply_latencies(setup, regions, warnings)?;
         for between in &network.between {
             let [a, b] = &between.regions;
             if let Some(unknown) = between.regions.iter().find(|region| !regions.contains(region)) {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_compute::huggingface::{self, Companions};
-use driftless_compute::{Adapters, Batch, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
+use driftless_compute::{Adapters, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_presets::presets::preset_of;
 use driftless_presets::tables::{self, TableRequest, Wanted};
@@ -18,20 +18,23 @@ use driftless_protocol::agreed::manifest::{
 };
 use driftless_protocol::model::Model;
 use driftless_tables::texts::{self, Forms};
-use driftless_tables::{Described, Dialect, Reading, TableError, Wishes, column_values, describe, quantiles};
+use driftless_tables::{
+    Choices, Described, Dialect, Reading, TableError, Wishes, column_values, describe_as, quantiles,
+};
 
 use super::split::Split;
 use super::{Scenario, ScenarioError, wrong};
+use crate::engine::shape_of;
+use crate::engine::shared_data::SharedData;
 use crate::engine::task::{Source, Task, Weights};
-use crate::engine::{EngineKind, PeerTask, shape_of};
-use crate::setup::{PeerSetup, list_file};
+use crate::setup::{Setup, list_file};
 
 /// A task that has been read and validated.
 pub(super) struct Loaded {
     pub task: Arc<Task>,
     /// The model with its default hyperparameters.
     pub preset: Preset,
-    pub data: Data,
+    pub data: Arc<Data>,
 }
 
 /// Turns any error into one of this field.
@@ -53,8 +56,7 @@ impl Scenario {
             ));
         }
         let scratch = tempfile::tempdir().map_err(of("data"))?;
-        let files: Vec<PathBuf> = self.data.iter().map(|file| self.path(file)).collect();
-        let files = driftless_compute::with_labels(&files);
+        let files = driftless_compute::with_labels(&self.data_files()?);
         let (preset, source, weights) = match &self.from {
             Some(from) => self.pretrained(&self.path(from), files, scratch.path())?,
             None if tables::are_described(&files, self.model.as_deref()) => self.tabular(files)?,
@@ -69,9 +71,10 @@ impl Scenario {
         if self.label.is_some() && !matches!(source, Source::Table { .. }) {
             return Err(wrong("label", "applies only to tables in `data`"));
         }
-        let (task, shape) =
-            (Task { source, weights, scratch, has_real_costs: self.real_costs }, shape_of(&preset.model));
-        let data = task.open(&shape, [0; 32]).map_err(of("data"))?;
+        let (shared, shape) = (SharedData::default(), shape_of(&preset.model));
+        let task = Task { source, weights, shared, scratch, has_real_costs: self.real_costs };
+        let seed = Setup::small(self.seed, 1).manifest.seed;
+        let data = task.dataset(&shape, seed).map_err(of("data"))?.data.clone();
         data.check(&shape).map_err(of("data"))?;
         Ok(Some(Loaded { task: Arc::new(task), preset, data }))
     }
@@ -93,7 +96,7 @@ impl Scenario {
             (!has_data && self.tokenizer.is_some(), "tokenizer", "needs a dataset; add `data`"),
             (!has_data && self.label.is_some(), "label", "needs a table; add `data`"),
             (
-                !is_real && self.split.is_some_and(|split| split != Split::Iid),
+                !is_real && self.split.as_ref().is_some_and(|split| *split != Split::Iid),
                 "split",
                 "must be \"iid\" without a real model, because the stand-in has no classes",
             ),
@@ -112,7 +115,11 @@ impl Scenario {
         let wanted = wanted.transpose().map_err(of("model"))?.unwrap_or(Wanted::Linear);
         let (label, outputs, scaling) = (self.label.clone(), wanted.outputs(), wanted.scaling());
         let options = Wishes { label, outputs, scaling, ..Wishes::default() };
-        let Described { mut schema, rows, .. } = describe(&files, &options).map_err(of("data"))?;
+        let choices =
+            Choices { ignored: self.split_column(&files)?.into_iter().collect(), ..Choices::default() };
+        let reading = Reading { dialect: Dialect::Rules5, ..Reading::default() };
+        let (Described { mut schema, rows, .. }, _) =
+            describe_as(&files, &options, &choices, &reading).map_err(of("data"))?;
         if let Some(choice) = self.method_choice()?
             && TableRequest::new(self.overrides(choice.name())?, self.is_private(), self.requested_rules())
                 .takes_bins(&wanted)
@@ -261,39 +268,5 @@ impl Loaded {
             manifest.set_origin(Origin::Imported(pages.map(|page| page.hash()).collect()));
         }
         Ok(())
-    }
-
-    /// Gives every peer the task, and with a split every contributor its own samples.
-    pub(super) fn assign(
-        &self,
-        peers: &mut [PeerSetup],
-        split: Option<Split>,
-        seed: u64,
-    ) -> Result<(), ScenarioError> {
-        let count = peers.iter().filter(|peer| peer.options.contribute).count();
-        let mut shards = match split {
-            Some(split) => split.shards(&self.labels(split)?, count, seed).map_err(of("split"))?.into_iter(),
-            None => Vec::new().into_iter(),
-        };
-        for peer in peers {
-            let shard = if peer.options.contribute { shards.next().map(Arc::from) } else { None };
-            peer.engine = EngineKind::CpuWith(PeerTask { task: self.task.clone(), shard });
-        }
-        Ok(())
-    }
-
-    /// The class of each training sample, as far as the split needs it.
-    fn labels(&self, split: Split) -> Result<Vec<u32>, ScenarioError> {
-        let samples = self.data.samples() as usize;
-        match &self.data {
-            _ if split == Split::Iid => Ok(vec![0; samples]),
-            Data::Rows(table)
-                if !table.shape().is_of_values()
-                    && let Batch::Rows { labels, .. } = table.rows(0..samples) =>
-            {
-                Ok(labels.to_vec())
-            }
-            _ => Err(wrong("split", "must be \"iid\" for texts and regression, which have no classes")),
-        }
     }
 }

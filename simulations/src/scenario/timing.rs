@@ -2,6 +2,7 @@
 
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::OneByte;
 use driftless_protocol::planner::ShortenedPeriod;
 
 use super::peers::NOMINAL_TOKENS;
@@ -53,7 +54,7 @@ impl Scenario {
             return Err(wrong("tokens", "must be at least 1"));
         }
         match self.duration {
-            None if self.tokens == 0 => {
+            None if self.tokens == 0 && self.script.is_none() => {
                 return Err(wrong(
                     "tokens",
                     "is missing: set `tokens` or `duration` to say when the run ends",
@@ -89,7 +90,7 @@ impl Scenario {
         }
         match target {
             Some(target) if !target.is_finite() => Err(wrong("target-loss", "must be a finite number")),
-            Some(_) if every.is_none() => Err(wrong(
+            Some(_) if every.is_none() && self.script.is_none() => Err(wrong(
                 "target-loss",
                 "needs validations at intervals: set `validate-every` or `duration`",
             )),
@@ -105,6 +106,7 @@ impl Scenario {
     }
 
     /// The peers with the duration of their steps under this manifest. A speed in tokens is that at the `measured` batch size.
+    /// A scenario's speeds are those of backpropagation, so SPSA and FZOO are charged for their forward passes here.
     pub(super) fn with_step_times(
         &self,
         setup: &Setup,
@@ -115,8 +117,9 @@ impl Scenario {
             true => real_costs::step_tokens(manifest, measured),
             false => f64::from(manifest.training.batch) * f64::from(manifest.model.context()),
         };
+        let cost = manifest.method.one_byte().map_or(1.0, OneByte::step_cost);
         let timed = |(peer, by_tokens): (&PeerSetup, bool)| {
-            let factor = if by_tokens { tokens / NOMINAL_TOKENS as f64 } else { 1.0 };
+            let factor = cost * if by_tokens { tokens / NOMINAL_TOKENS as f64 } else { 1.0 };
             PeerSetup { step: Span((peer.step.0 as f64 * factor).ceil() as u64), ..peer.clone() }
         };
         setup.peers.iter().zip(self.timed_by_tokens()).map(timed).collect()

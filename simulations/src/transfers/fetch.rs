@@ -18,7 +18,7 @@ impl World {
     /// Fetches a blob from one of its sources, unless it is here already.
     pub(crate) fn fetch(&mut self, peer: usize, root: Hash, length: u64, sources: &[PeerKey]) {
         let life = self.peers[peer].life;
-        if self.peers[peer].disk.blob(&root).is_some() {
+        if self.peers[peer].disk.handle(&root).is_some() {
             let input = Input::BlobStored(root);
             return self.schedule(self.now, Scheduled::Input { peer, life, input: Box::new(input) });
         }
@@ -81,7 +81,7 @@ impl World {
     fn holder(&self, peer: usize, key: &PeerKey, root: &Hash) -> Option<usize> {
         let index = self.index(key)?;
         let met = self.peers[peer].met.contains_key(&index) && self.network.carries(peer, index);
-        (met && self.peers[index].disk.blob(root).is_some()).then_some(index)
+        (met && self.peers[index].disk.handle(root).is_some()).then_some(index)
     }
 
     fn is_slow(&self, peer: usize) -> bool {

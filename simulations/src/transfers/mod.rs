@@ -10,6 +10,7 @@ use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::{Input, patience};
 use driftless_protocol::session::{Priorities, Session};
 
+use crate::blobs::Resident;
 use crate::checkers::Way;
 use crate::flows::{Access, Flows, Route};
 use crate::happening::Scheduled;
@@ -78,6 +79,7 @@ pub(crate) struct Transfers {
     priorities: Vec<Option<((u32, u32), Priorities)>>,
     /// By peer: the highest bandwidth that it has had, which bounds every window of its transfers.
     fastest: Vec<Access>,
+    resident: Resident,
 }
 
 impl Transfers {
@@ -86,6 +88,7 @@ impl Transfers {
             priorities: vec![None; access.len()],
             fastest: access.clone(),
             flows: Flows::new(access),
+            resident: Resident::default(),
             version: 0,
             pushes: BTreeMap::new(),
             next_push: 0,
@@ -165,7 +168,7 @@ impl World {
         within: Span,
     ) -> Result<(), Violation> {
         let life = self.peers[peer].life;
-        let length = self.peers[peer].disk.blob(&root).map_or(0, |bytes| bytes.len() as u64);
+        let length = self.peers[peer].disk.handle(&root).map_or(0, |blob| blob.length as u64);
         let length = self.nominal_length(&root, length);
         let left = to.iter().filter_map(|key| self.index(key)).collect();
         let (held, running, began, patient_until) = (Vec::new(), BTreeSet::new(), self.now, None);
@@ -212,7 +215,7 @@ impl World {
             return;
         }
         // If the peer already has the blob, the offer counts as a finished push.
-        if self.peers[to].disk.blob(&root).is_some() {
+        if self.peers[to].disk.handle(&root).is_some() {
             return held.push(to);
         }
         running.insert(to);
@@ -226,7 +229,7 @@ impl World {
         if !push.running.remove(&to) {
             return Ok(());
         }
-        if self.peers[to].disk.blob(&push.root).is_some() {
+        if self.peers[to].disk.handle(&push.root).is_some() {
             push.held.push(to);
         } else if late {
             let sender = push.peer;
@@ -333,10 +336,11 @@ impl World {
         let source = &self.peers[from];
         let there = source.is_up() && self.network.joins(from, to);
         let fits = self.peers[to].full.is_none();
-        match source.disk.blob(&root).filter(|_| there && fits) {
-            Some(bytes) => {
-                let length = self.nominal_length(&root, bytes.len() as u64);
+        match source.disk.handle(&root).filter(|_| there && fits) {
+            Some(blob) => {
+                let length = self.nominal_length(&root, blob.length as u64);
                 self.peers[from].traffic.blobs_sent += length;
+                self.wire.sent(length);
                 self.peers[to].traffic.blobs_received += length;
                 *self.peers[to].blobs_from.entry(from).or_default() += length;
                 if fetched && self.topology.mesh(to).is_none() {
@@ -346,7 +350,8 @@ impl World {
                     let again = self.checkers.caps.arrived_again(self.now, from, to, root);
                     self.capped(to, again)?;
                 }
-                self.peers[to].disk.store_blob(root, bytes);
+                self.transfers.resident.add(&blob);
+                self.peers[to].disk.store_handle(root, blob);
                 self.transfers.coming.remove(&(to, life, root));
                 self.transfers.awaited.remove(&(to, life, root));
                 self.input(to, Input::BlobStored(root))

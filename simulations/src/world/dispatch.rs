@@ -44,7 +44,7 @@ impl World {
             Scheduled::Input { peer, life, input } if self.lives(peer, life) => self.input(peer, *input),
             Scheduled::Work { peer, life, work } if self.lives(peer, life) => {
                 self.peers[peer].orders -= 1;
-                let done = match self.work(peer, work) {
+                let done = match self.work(peer, work)? {
                     (done, None) => done,
                     (done, Some(slot)) => {
                         let at = self.now + self.encoding_time(slot);
@@ -79,15 +79,15 @@ impl World {
     }
 
     /// Runs an engine command. Also returns its slot, if it is an encoding that ends while the engine trains on.
-    fn work(&mut self, peer: usize, work: Work) -> (WorkDone, Option<Slot>) {
+    fn work(&mut self, peer: usize, work: Work) -> Result<(WorkDone, Option<Slot>), Violation> {
         let is_beside = (self.has_real_costs() || self.encoding.is_some())
             && self.charter.manifest.trains_during_exchanges();
         let slot = if let Work::Encode { slot, .. } = &work { Some(*slot) } else { None };
-        (self.execute(peer, work), slot.filter(|_| is_beside))
+        Ok((self.execute_with_own_code(peer, work)?, slot.filter(|_| is_beside)))
     }
 
     /// Identical replicas are evaluated only once.
-    fn execute(&mut self, peer: usize, work: Work) -> WorkDone {
+    pub(crate) fn execute(&mut self, peer: usize, work: Work) -> WorkDone {
         let Peer { worker: Some(worker), session, setup, key, .. } = &mut self.peers[peer] else {
             return WorkDone::Failed(EngineFailure::Other("switched off".into()));
         };
@@ -143,6 +143,7 @@ impl World {
         self.checkers.progress.disturbed(self.now);
         self.look_around(peer);
         self.drain(peer)?;
+        self.start_own_code(peer)?;
         for command in std::mem::take(&mut self.peers[peer].wishes) {
             self.wish(peer, command)?;
         }

@@ -37,6 +37,7 @@ use crate::gossip::Gossip;
 use crate::happening::Scheduled;
 use crate::network::{Network, Reach};
 use crate::overdue::progress_parameters;
+use crate::own_code::OwnCode;
 use crate::peer::{Peer, SetupError};
 use crate::random::Random;
 use crate::setup::Setup;
@@ -44,6 +45,7 @@ use crate::stalled::usual_delay;
 use crate::topology::Topology;
 use crate::transfers::Transfers;
 use crate::updates::Updates;
+use crate::wire::WireOverhead;
 
 /// Messages that wait for a driver, as in `node`: more are lost.
 const NET: usize = 1024;
@@ -95,6 +97,8 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) transfers: Transfers,
     updates: Updates,
+    pub(crate) own: OwnCode,
+    pub(crate) wire: WireOverhead,
     /// After this long peers notice that they do not reach each other any more.
     pub(crate) detection: Span,
     /// Lengths of blobs, if the model is a nominal one.
@@ -138,7 +142,8 @@ impl World {
         // Sessions know the stand-in's lengths.
         let slowest_link = nominal.as_ref().map_or(link, |nominal| nominal.rate(link));
         let manifest = Manifest { genesis: genesis.digest(), slowest_link, ..charter.manifest };
-        let charter = Charter::new(manifest).map_err(|error| refused(&error))?;
+        let mut charter = Charter::new(manifest).map_err(|error| refused(&error))?;
+        let own = OwnCode::new(&setup, &mut charter).map_err(SetupError)?;
         let charter = Arc::new(nominal.iter().fold(charter, |charter, nominal| nominal.paced(charter)));
         if setup.peers.iter().any(|peer| peer.seat && peer.reach != Reach::Dialable) {
             return Err(SetupError(
@@ -180,6 +185,8 @@ impl World {
             network,
             transfers: Transfers::new(access),
             updates,
+            own,
+            wire: WireOverhead::default(),
             detection: setup.detection,
             nominal,
             decided: Vec::new(),
@@ -244,8 +251,9 @@ impl World {
         self.index.get(key).copied()
     }
 
-    /// What a blob of this length would have in the nominal model.
+    /// What a blob of this length would have in the nominal model, or with an own compressor.
     pub(crate) fn nominal_length(&self, root: &Hash, length: u64) -> u64 {
+        let length = self.own.length_of(root).unwrap_or(length);
         self.nominal.as_ref().map_or(length, |nominal| nominal.length_of(root, length))
     }
 

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use driftless_protocol::agreed::block::{Block, Closing, Counted, Item};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{Held, Pacing, Weight};
+use driftless_protocol::agreed::manifest::{Admission, Held, Pacing, Weight};
 use driftless_protocol::agreed::membership::{ControlPage, Draw, Lease, Member};
 use driftless_protocol::agreed::transition::{Aggregation, Part};
 use driftless_protocol::basics::identity::PeerKey;
@@ -218,6 +218,11 @@ impl Influence {
         let features = self.charter.features;
         let cap = if features.full_work && !self.charter.manifest.averages_unknown_members() {
             u64::MAX
+        } else if features.flexible_steps {
+            // In an open session, only the steps that half of the selected members took have an effect.
+            let is_invited = self.charter.manifest.admission != Admission::Open;
+            let has_effect = |at: &usize| is_invited || 2 * (sorted.len() - at) >= selected.len();
+            (0..sorted.len()).rfind(has_effect).map_or(0, |at| sorted[at])
         } else {
             cap
         };

@@ -129,8 +129,13 @@ impl Grid {
 
     /// The scenario's text with these values.
     pub(crate) fn text(&self, values: &[String]) -> Result<String, ScenarioError> {
+        self.apply(&self.text, values)
+    }
+
+    /// Any scenario's text with these values.
+    pub(super) fn apply(&self, text: &str, values: &[String]) -> Result<String, ScenarioError> {
         let vary = |text: String, (axis, value): (&Axis, &String)| Scenario::vary(&text, &axis.field, value);
-        self.axes.iter().zip(values).try_fold(self.text.clone(), vary)
+        self.axes.iter().zip(values).try_fold(text.to_owned(), vary)
     }
 }
 

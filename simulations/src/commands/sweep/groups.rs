@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::grid::{Axis, label};
 use super::runs::Finished;
+use crate::report::column;
 
 /// The mean and the sample standard deviation of some values.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -81,7 +82,7 @@ fn find_or_push<T>(items: &mut Vec<T>, is_it: impl Fn(&T) -> bool, new: T) -> &m
 impl Group<'_> {
     /// A field of the summaries.
     pub(super) fn result(&self, field: &str) -> Option<Spread> {
-        Spread::of(self.runs.iter().map(|run| &run.summary[field]))
+        Spread::of(self.runs.iter().map(|run| column(&run.summary, field)))
     }
 
     /// Two fields of the validations: the mean of `x`, and the spread of `y`.
@@ -90,7 +91,8 @@ impl Group<'_> {
     }
 }
 
-/// Averages curves point by point while all of them go on, and then their last points. It ends where a value is missing.
+/// Averages curves point by point while all of them go on, and then their last points. It ends where a value is missing,
+/// and begins at the first one, since a script may report a metric late.
 fn mean_curve(curves: &[&[Value]], x: &str, y: &str) -> Vec<(f64, Spread)> {
     let length = curves.iter().map(|curve| curve.len()).min().unwrap_or(0);
     let point = |index: usize| {
@@ -99,10 +101,10 @@ fn mean_curve(curves: &[&[Value]], x: &str, y: &str) -> Vec<(f64, Spread)> {
         };
         Some((
             Spread::of(points().map(|point| &point[x]))?.mean,
-            Spread::of(points().map(|point| &point[y]))?,
+            Spread::of(points().map(|point| column(point, y)))?,
         ))
     };
-    (0..length).map_while(point).collect()
+    (0..length).skip_while(|index| point(*index).is_none()).map_while(point).collect()
 }
 
 #[cfg(test)]

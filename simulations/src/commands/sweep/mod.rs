@@ -5,6 +5,7 @@
 //! | `grid.rs` | the fields that vary, their combinations, and shards |
 //! | `settings.rs` | the effective settings of a run |
 //! | `runs.rs` | running, resuming and merging |
+//! | `stored.rs` | finding finished runs whose numbers have changed |
 //! | `tables.rs` | the CSV files and the standard output |
 //! | `groups.rs` | means and standard deviations over seeds |
 //! | `marks.rs` | the faults on the time axis |
@@ -17,6 +18,7 @@ mod marks;
 mod page;
 mod runs;
 mod settings;
+mod stored;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,12 +98,21 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
     for point in &points {
         check_folder(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
     }
+    let failed =
+        |error| CommandError::Failed(format!("cannot renumber the runs in {}: {error}", out.display()));
+    stored::set_aside(&grid, path, &out).map_err(failed)?;
+    points.iter().try_for_each(|point| point.take_back(&out)).map_err(CommandError::Failed)?;
     let runs = match &extra.merge[..] {
         [] => runs::run_missing(points, &grid.axes, threads(arguments.threads)),
         folders => runs::merge(points, folders),
     };
     let runs = runs.map_err(CommandError::Failed)?;
     tables::print(&grid.axes, &runs, arguments.json);
+    for run in &runs {
+        if let Some(warning) = run.summary["warning"].as_str() {
+            eprintln!("{}: warning: {warning}", run.point.name);
+        }
+    }
     let see = match extra.shard {
         Some(_) => {
             eprintln!(

@@ -10,6 +10,7 @@ use super::grid::Axis;
 use super::groups::{Group, Panel, Spread, panels};
 use super::marks::Mark;
 use super::runs::Finished;
+use crate::report::{column, metric_columns};
 
 /// Each figure's file, its heading, and the fields of a validation on its x and y axes.
 const FIGURES: [(&str, &str, &str, &str); 5] = [
@@ -78,7 +79,16 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
         }
         figures.push((file, Some(svg(&plots)?)));
     }
-    add_results(page.heading("Results"), &panels, has_losses);
+    let mut metrics = metric_columns(runs.iter().flat_map(Finished::curve));
+    metrics.retain(|name| !["metrics.loss", "metrics.accuracy"].contains(&name.as_str()));
+    for name in &metrics {
+        let Some((frame, plots)) = plot(&panels, "seconds", name, unit) else { continue };
+        page.heading(format!("{name} against time"));
+        for plot in plots.chunks(1) {
+            page.figure("", frame.svg(plot).map_err(|error| format!("cannot draw {name}: {error}"))?);
+        }
+    }
+    add_results(page.heading("Results"), &panels, has_losses, &metrics);
     add_runs(page.heading("Runs"), axes, runs);
     page.heading("Scenario of the first run").preformatted(&first.text);
     Ok(Report { html: page.render(), figures })
@@ -91,7 +101,8 @@ fn unit_of(field: &str, largest: f64, loss_unit: &str) -> (f64, String) {
         "tokens" => ("counted tokens", &[(1e3, "thousands"), (1e6, "millions"), (1e9, "billions")]),
         "bytes_sent" => ("sent by all peers", &[(1e3, "kB"), (1e6, "MB"), (1e9, "GB"), (1e12, "TB")]),
         "accuracy" => ("validation accuracy", &[(0.01, "%")]),
-        _ => ("validation loss", &[(1.0, loss_unit)]),
+        "loss" => ("validation loss", &[(1.0, loss_unit)]),
+        _ => return (1.0, field.into()),
     };
     let (size, unit) = units.iter().rfind(|(size, _)| largest >= 3.0 * size).unwrap_or(&units[0]);
     (*size, format!("{name} ({unit})"))
@@ -102,7 +113,7 @@ fn plot(panels: &[Panel<'_>], x: &str, y: &str, loss_unit: &str) -> Option<(Fram
     let curve = |group: &Group<'_>| {
         let mut curve = group.curve(x, y);
         // The untrained model would take up most of the axis.
-        if y != "tokens" && curve.len() > 2 {
+        if y != "tokens" && curve.len() > 2 && group.runs[0].curve()[0]["tokens"] == 0 {
             curve.remove(0);
         }
         curve
@@ -172,14 +183,17 @@ fn add_faults(page: &mut Page, runs: &[Finished]) {
     page.list(listed.chain(more));
 }
 
-fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool) {
+fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool, metrics: &[String]) {
     let groups =
         || panels.iter().flat_map(|panel| panel.groups.iter().map(move |group| (&panel.title, group)));
     let is_shown = |field: &str| {
         let is_known = groups().flat_map(|(_, group)| &group.runs).any(|run| run.summary[field].is_number());
         is_known && (has_losses || !["validation_loss", "seconds_to_target"].contains(&field))
     };
-    let columns: Vec<_> = RESULTS.into_iter().filter(|(field, ..)| is_shown(field)).collect();
+    let fields: Vec<String> = metrics.iter().map(|name| format!("validation_{name}")).collect();
+    let mut columns: Vec<(&str, &str, f64, usize)> = RESULTS.to_vec();
+    columns.retain(|(field, ..)| is_shown(field));
+    columns.extend(fields.iter().zip(metrics).map(|(field, name)| (field.as_str(), name.as_str(), 1.0, 4)));
     let head = [Cell::new(""), Cell::new("runs")]
         .into_iter()
         .chain(columns.iter().map(|column| Cell::new(column.1)));
@@ -198,7 +212,7 @@ fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool) {
             }
             None => format!(
                 "in {} of {count} runs",
-                group.runs.iter().filter(|run| run.summary[field].is_number()).count()
+                group.runs.iter().filter(|run| column(&run.summary, field).is_number()).count()
             ),
         });
         [Cell::new(name).header().left(), Cell::new(runs)]
@@ -213,7 +227,7 @@ fn add_runs(page: &mut Page, axes: &[Axis], runs: &[Finished]) {
     let head = ["run"].into_iter().chain(axes.iter().map(|axis| axis.field.as_str())).chain(["outcome"]);
     let row = |Finished { point, summary }: &Finished| {
         let link = Cell::new(&point.name).link(format!("{}/report.html", point.name));
-        let outcome = Cell::new(summary["error"].as_str().unwrap_or("done"));
+        let outcome = Cell::new(summary["error"].as_str().or(summary["warning"].as_str()).unwrap_or("done"));
         [link]
             .into_iter()
             .chain(point.values.iter().map(Cell::new))

@@ -1,6 +1,6 @@
 //! Runs the points of a sweep in parallel, and finds the results of earlier runs and of other shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,12 +13,11 @@ use serde_json::Value;
 use super::grid::{Axis, Grid, Shard, label};
 use super::marks::{Mark, marks};
 use super::settings::{Settings, fingerprint, settings};
+use super::stored::{self, SETTINGS, identity};
 use crate::commands::living::simulate;
-use crate::report::{Run, write_file};
+use crate::report::{Run, remove_optional_files, write_file};
 use crate::scenario::{Plan, Scenario, ScenarioError};
 
-/// The file in a run's folder that is written last, and so marks the run as complete.
-const SETTINGS: &str = "settings.json";
 /// The file in a run's folder that says how the program trained it; see [`crate::fingerprint`].
 const FINGERPRINT: &str = "fingerprint.txt";
 /// The trial for a fingerprint takes at most the first of this many parts of a scenario's time.
@@ -62,12 +61,13 @@ impl Point {
         file: &Path,
         out: &Path,
     ) -> Result<Vec<Point>, ScenarioError> {
-        let mut fingerprints = BTreeMap::new();
+        let (mut fingerprints, mut warned) = (BTreeMap::new(), BTreeSet::new());
         let mut point = |run: usize, values: &[String]| {
             let text = grid.text(values)?;
             let scenario = Scenario::parse(&text)?.located_at(file);
             let (plan, chosen) = scenario.plan_with_choices()?;
-            if let Some(warning) = chosen.warning {
+            let warnings = chosen.warning.unwrap_or_default();
+            for warning in warnings.lines().filter(|line| warned.insert((*line).to_owned())) {
                 eprintln!("{run:04}: {warning}");
             }
             let mut settings = settings(&Scenario::table(&text)?, &plan, chosen.name);
@@ -107,7 +107,8 @@ impl Point {
     /// The summary in `folder`, if that is a complete run of this scenario, with the same inputs and version.
     fn result_in(&self, folder: &Path) -> Option<Value> {
         let read = |name: &str| std::fs::read_to_string(folder.join(name)).ok();
-        let is_same = read("scenario.toml")? == self.text && read(SETTINGS)? == self.settings_text();
+        let is_same = identity(&read("scenario.toml")?)? == identity(&self.text)?
+            && read(SETTINGS)? == self.settings_text();
         serde_json::from_str(&read("summary.json").filter(|_| is_same)?).ok()
     }
 
@@ -118,7 +119,8 @@ impl Point {
 
     /// The summary in this point's folder, if its run was trained as this program would train it.
     fn current_result(&self) -> Option<Value> {
-        let summary = self.result_in(&self.folder)?;
+        // A script may have failed for a reason outside its files, such as a missing package.
+        let summary = self.result_in(&self.folder).filter(|summary| summary["ended_by"] != "own-code")?;
         let stored = std::fs::read_to_string(self.folder.join(FINGERPRINT)).ok();
         if stored.is_none() || stored != self.fingerprint_text(&self.scenario.plan().ok()?).ok() {
             eprintln!(
@@ -168,25 +170,29 @@ impl Point {
         self.replace(|| {
             run.write(&self.folder, false)?;
             plan.save_manifest(&self.folder, &self.inputs)?;
+            self.scenario.model_output().save(&world, &self.folder, &self.inputs)?;
             write_file(&self.folder.join(FINGERPRINT), &fingerprint, &Inputs::default())
         })
     }
 
     /// Copies the results of this point from another folder.
     fn copy_from(&self, folder: &Path) -> Result<Value, String> {
-        let copy = || -> std::io::Result<()> {
-            std::fs::create_dir_all(&self.folder)?;
-            for entry in folder.read_dir()? {
-                let entry = entry?;
-                if entry.file_name() != SETTINGS && entry.file_type()?.is_file() {
-                    std::fs::copy(entry.path(), self.folder.join(entry.file_name()))?;
-                }
-            }
-            Ok(())
-        };
         let failed =
             |error| format!("cannot copy {} to {}: {error}", folder.display(), self.folder.display());
-        self.replace(|| copy().map_err(failed))
+        self.replace(|| {
+            remove_optional_files(&self.folder)?;
+            stored::copy(folder, &self.folder).map_err(failed)
+        })
+    }
+
+    /// Moves this point's run into its folder, if the sweep in `out` has set it aside.
+    pub(super) fn take_back(&self, out: &Path) -> Result<(), String> {
+        let aside = stored::unnumbered(out, &self.text);
+        if self.result_in(&aside).is_none() || self.result_in(&self.folder).is_some() {
+            return Ok(());
+        }
+        // An interrupted or outdated run may be in the way.
+        std::fs::rename(&aside, &self.folder).or_else(|_| self.copy_from(&aside).map(drop))
     }
 }
 
@@ -265,14 +271,15 @@ pub(super) fn merge(points: Vec<Point>, folders: &[PathBuf]) -> Result<Vec<Finis
     if let Some(folder) = folders.iter().find(|folder| !folder.is_dir()) {
         return Err(format!("--merge {}: there is no such folder", folder.display()));
     }
+    let index = stored::index(folders);
     let collect = |point: &Point| {
         if let Some(summary) = point.result_in(&point.folder) {
             return Ok(Some(summary));
         }
-        let mut candidates = folders.iter().map(|folder| folder.join(&point.name));
+        let mut candidates = identity(&point.text).and_then(|name| index.get(&name)).into_iter().flatten();
         candidates
             .find(|folder| point.result_in(folder).is_some())
-            .map(|folder| point.copy_from(&folder))
+            .map(|folder| point.copy_from(folder))
             .transpose()
     };
     let summaries = points.iter().map(collect).collect::<Result<Vec<_>, String>>()?;

@@ -55,6 +55,7 @@ fn loss_unit(plan: &Plan, manifest: &Manifest) -> &'static str {
     match plan.setup.peers.first().map(|peer| &peer.engine) {
         Some(EngineKind::StandIn { .. }) => "stand-in model",
         Some(EngineKind::Cost(_)) => "nats, assumed",
+        _ if manifest.model.is_external() => "as the script reports it",
         _ => match (manifest.model.row(), &manifest.tokenizer) {
             (Some((_, 1)), _) => "mean squared error",
             (Some(_), _) => "nats per row",

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::grid::Axis;
 use super::runs::Finished;
 use super::settings::{Settings, flatten};
-use crate::report::csv_cell;
+use crate::report::{column, csv_cell, metric_columns};
 
 /// The fields of a summary that come first in every table of runs.
 const COLUMNS: [&str; 7] =
@@ -94,11 +94,14 @@ pub(super) fn runs_csv(axes: &[Axis], runs: &[Finished]) -> String {
 
 /// `curves.csv`: every validation of every run.
 pub(super) fn curves_csv(axes: &[Axis], runs: &[Finished]) -> String {
-    let rows = runs.iter().flat_map(|run| {
-        let source = &run.summary["loss_source"];
-        run.curve()
-            .iter()
-            .map(move |point| row(run, CURVE.iter().map(|field| &point[field]).chain([source]).map(text)))
+    let metrics = metric_columns(runs.iter().flat_map(Finished::curve));
+    let names: Vec<&str> =
+        CURVE.into_iter().chain(["loss_source"]).chain(metrics.iter().map(String::as_str)).collect();
+    let points = runs.iter().flat_map(|run| run.curve().iter().map(move |point| (run, point)));
+    let rows = points.map(|(run, point)| {
+        let cell =
+            |name: &&str| text(column(if *name == "loss_source" { &run.summary } else { point }, name));
+        row(run, names.iter().map(cell))
     });
-    csv(header(axes, &[&CURVE[..], &["loss_source"]].concat()), rows)
+    csv(header(axes, &names), rows)
 }

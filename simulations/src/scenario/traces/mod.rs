@@ -1,6 +1,7 @@
 //! The CSV files of a scenario: traces of its peers' availability and bandwidth, and a latency matrix.
 
 mod latencies;
+mod medians;
 mod peers;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,8 @@ use super::{Scenario, ScenarioError};
 
 /// The separators that spreadsheets write.
 const SEPARATORS: &str = ",;\t";
+/// What programs write for a missing measurement, in any letter case.
+const MISSING: [&str; 8] = ["", "-", "na", "n/a", "#n/a", "nan", "null", "none"];
 
 impl Scenario {
     /// The traces and the latency matrix that the scenario reads.
@@ -86,14 +89,15 @@ impl Table {
         self.header.iter().position(|column| column == name)
     }
 
-    /// Parses a cell of the row with this index. Returns `None` if it is empty or there is no such column.
+    /// Parses a cell of the row with this index. Returns `None` if it is missing or there is no such column.
     fn cell<T>(
         &self,
         row: usize,
         name: &str,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, ScenarioError> {
-        let text = self.column(name).map(|column| &self.rows[row][column]).filter(|text| !text.is_empty());
+        let is_missing = |text: &str| MISSING.iter().any(|mark| mark.eq_ignore_ascii_case(text));
+        let text = self.column(name).map(|column| &self.rows[row][column]).filter(|text| !is_missing(text));
         text.map(parse).transpose().map_err(|reason| self.wrong_cell(row, name, &reason))
     }
 

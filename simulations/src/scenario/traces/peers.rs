@@ -16,6 +16,7 @@ use crate::setup::{PeerSetup, Setup};
 const COLUMNS: [&str; 5] = ["time", "peer", "online", "up", "down"];
 /// The most changes that a trace may cause, over all peers and repetitions.
 const MAX_CHANGES: u64 = 5_000_000;
+const OUTAGE: Rate = Rate::bytes_per_second(SLOWEST_LINK);
 
 /// A row of a trace. What is `None` does not change.
 #[derive(Debug, Clone, Copy)]
@@ -30,10 +31,14 @@ struct Change {
 
 impl Scenario {
     /// Applies the groups' traces to their peers.
-    pub(in crate::scenario) fn apply_traces(&self, setup: &mut Setup) -> Result<(), ScenarioError> {
+    pub(in crate::scenario) fn apply_traces(
+        &self,
+        setup: &mut Setup,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ScenarioError> {
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {
-            self.apply_trace(index, group, first..first + group.count, setup)?;
+            self.apply_trace(index, group, first..first + group.count, setup, warnings)?;
             first += group.count;
         }
         Ok(())
@@ -45,6 +50,7 @@ impl Scenario {
         group: &PeersForm,
         peers: Range<usize>,
         setup: &mut Setup,
+        warnings: &mut Vec<String>,
     ) -> Result<(), ScenarioError> {
         let field = |name: &str| format!("peers[{index}].{name}");
         let repeat = group.trace_repeat.map(|Duration(period)| period);
@@ -52,6 +58,9 @@ impl Scenario {
             return repeat.map_or(Ok(()), |_| Err(wrong(&field("trace-repeat"), "needs a `trace`")));
         };
         let changes = read(&Table::read(&self.path(path))?, group.count)?;
+        warnings.extend(
+            warning(&changes, self.limit).map(|text| format!("{}: {text}", self.path(path).display())),
+        );
         if group.fails_every.is_some() && changes.iter().any(|change| change.online.is_some()) {
             let reason = "cannot be combined with a trace that has `online`: put the failures into the trace";
             return Err(wrong(&field("fails-every"), reason));
@@ -117,12 +126,27 @@ fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
+/// Parses a bandwidth. An outage becomes the slowest link that the simulator has.
 fn bandwidth(text: &str) -> Result<Rate, String> {
-    let rate = text.parse::<Rate>().map_err(|error| error.to_string())?;
-    match rate.limit() {
-        Some(..SLOWEST_LINK) => Err("must be at least 1kbit; use `online` for a peer without a link".into()),
-        _ => Ok(rate),
+    let bytes = quantity::field::speed(toml::Value::from(text));
+    match text.parse::<f64>() == Ok(0.0) || bytes.is_ok_and(|bytes| bytes < SLOWEST_LINK) {
+        true => Ok(OUTAGE),
+        false => text.parse::<Rate>().map_err(|error| error.to_string()),
     }
+}
+
+/// What may surprise the author of a trace, in a run that ends at `limit`.
+fn warning(changes: &[Change], limit: Span) -> Option<String> {
+    if changes.first()?.at > limit {
+        return Some("all rows are after the end of the run; give `time` in seconds since its start".into());
+    }
+    let outages = changes.iter().filter(|change| [change.up, change.down].contains(&Some(OUTAGE))).count();
+    (outages > 0).then(|| {
+        format!(
+            "{outages} of {} rows have no usable bandwidth, and are simulated as {OUTAGE}; use `online` to disconnect a peer",
+            changes.len()
+        )
+    })
 }
 
 fn apply_bandwidth(changes: &[Change], peer: usize, setup: &mut PeerSetup, faults: &mut Vec<(Time, Fault)>) {

@@ -96,7 +96,7 @@ fn a_mistake_names_its_file_row_and_column() {
         (TRACE, "time,online\n0,1\n5,maybe\n", "row 2 below the header, column \"online\": expected 1, 0"),
         (TRACE, "online\n1\n", "every row needs a time"),
         (TRACE, "time,peer\n0,2\n", "below the group's `count` of 2"),
-        (TRACE, "time,up\n0,10B\n", "at least 1kbit"),
+        (TRACE, "time,up\n0,10\n", "not a valid bandwidth"),
         (TRACE, "time,up\n0\n", "file.csv: CSV error"),
         ("trace = \"missing.csv\"", "", "missing.csv"),
         ("trace-repeat = \"5s\"", "", "needs a `trace`"),

@@ -1,6 +1,6 @@
 //! Chooses a random method and its hyperparameters for a generated simulation.
 
-use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::agreed::manifest::{Admission, Pacing};
 use driftless_protocol::method::codec::{Codec, Ternary, TopK};
 use driftless_protocol::method::one_byte::{Directions, Estimator};
 use driftless_protocol::method::{
@@ -92,6 +92,23 @@ pub(super) fn batches_of_steps(setup: &mut Setup) {
         peer.lie = Some(Lie::Invents);
         // The Byzantine peer is removed and rejoins repeatedly, which takes two heights each time.
         setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
+    }
+}
+
+/// Batches of steps get the extension of new sessions. Half of those without a liar are invited, and may have a very slow member.
+pub(super) fn flexible_steps(setup: &mut Setup) {
+    if !setup.manifest.method.is_lockstep() {
+        return;
+    }
+    let (mut random, mut extensions) =
+        (Random::new(setup.seed, "flexible steps"), setup.manifest.extensions());
+    extensions.flexible_steps = true;
+    setup.manifest.set_extensions(extensions);
+    if setup.peers.iter().all(|peer| peer.lie.is_none()) && random.chance(500) {
+        setup.manifest.admission = Admission::Invitation { issuer: setup.signers()[0].key() };
+        if let Some(peer) = setup.peers.iter_mut().rfind(|peer| !peer.seat) {
+            peer.step = peer.step.times(1 + random.below(10));
+        }
     }
 }
 

@@ -74,6 +74,7 @@ impl Draw {
             methods::outer_gain(&mut draw.setup);
             methods::forwarding(&mut draw.setup);
             methods::full_work(&mut draw.setup);
+            methods::flexible_steps(&mut draw.setup);
             changes::changes(&mut draw);
         }
         draw

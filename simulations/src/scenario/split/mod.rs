@@ -1,5 +1,8 @@
 //! Divides a dataset's training samples among the peers, as in studies of federated learning.
 
+mod assign;
+mod groups;
+
 use rand_distr::{Distribution, Gamma};
 use serde::Deserialize;
 
@@ -9,7 +12,7 @@ use crate::random::Random;
 const ATTEMPTS: usize = 100;
 
 /// The `split` of a scenario.
-#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Split {
     /// Random parts of equal size.
@@ -19,15 +22,19 @@ pub(super) enum Split {
     /// The peers' shares of each class follow a symmetric Dirichlet distribution with this concentration
     /// (Yurochkin et al. 2019, arXiv 1905.12022).
     Dirichlet(f64),
+    /// Each peer has whole files.
+    Files,
+    /// Each peer has all rows with some values in this column.
+    Column(String),
 }
 
 impl Split {
-    /// Each peer's samples, given the class of every sample. Every sample goes to exactly one peer.
-    pub(super) fn shards(self, labels: &[u32], peers: usize, seed: u64) -> Result<Vec<Vec<u64>>, String> {
+    /// Each peer's samples in a random split, given the class of every sample. Every sample goes to exactly one peer.
+    fn shards(&self, labels: &[u32], peers: usize, seed: u64) -> Result<Vec<Vec<u64>>, String> {
         let mut random = Random::new(seed, "split");
         let mut classes = std::collections::BTreeMap::<u32, Vec<u64>>::new();
         for sample in random.order(labels.len()) {
-            let class = if self == Split::Iid { 0 } else { labels[sample] };
+            let class = if *self == Split::Iid { 0 } else { labels[sample] };
             classes.entry(class).or_default().push(sample as u64);
         }
         let classes: Vec<Vec<u64>> = classes.into_values().collect();
@@ -45,9 +52,9 @@ impl Split {
     }
 
     /// For each class, the peers' relative shares.
-    fn shares(self, classes: usize, peers: usize, random: &mut Random) -> Result<Vec<Vec<f64>>, String> {
-        match self {
-            Split::Iid => Ok(vec![vec![1.0; peers]; classes]),
+    fn shares(&self, classes: usize, peers: usize, random: &mut Random) -> Result<Vec<Vec<f64>>, String> {
+        match *self {
+            Split::Iid | Split::Files | Split::Column(_) => Ok(vec![vec![1.0; peers]; classes]),
             Split::Classes(each) if !(classes.div_ceil(peers)..=classes).contains(&each) => Err(format!(
                 "{peers} peers need {} to {classes} classes each to cover the dataset's {classes}, not {each}",
                 classes.div_ceil(peers)
