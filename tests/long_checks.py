@@ -63,6 +63,18 @@ def nights() -> Findings:
     yield from within("counted share with candidates", shares["candidate"], shares["contributor"] - 0.03, 0.91)
 
 
+def hundred_clients() -> Findings:
+    command = ["driftless-sim", "run", str(ROOT / "simulations/tests/cases/hundred-clients.toml"), "--out=run"]
+    _, status, usage = os.wait4(os.posix_spawnp(command[0], command, os.environ), 0)
+    if status:
+        yield f"the simulator ended with the status {status}"
+        return
+    with Path("run/heights.csv").open() as heights:
+        yield from within("rounds", sum(int(height["slots"]) for height in csv.DictReader(heights)), 50, 52)
+    yield from within("GB", usage.ru_maxrss * 1024 / 1e9, 0, 1.5)
+    yield Figure("accuracy", 100 * json.loads(Path("run/summary.json").read_text())["validation_accuracy"])
+
+
 def four_liars() -> Findings:
     """The simulator itself fails a run in which an honest peer is banned."""
     banned = 0
@@ -265,6 +277,11 @@ def skew(images: str, model: str) -> Findings:
     install("flwr==1.42.0")
     script, figures = ROOT / "python/benchmarks/skew/run.py", [r"^(\S+ \w+): {accuracy} \({worst}\), {megabytes} MB"]
     yield from run("python3", script, ROOT / images, f"--cells={model}", figures=figures)
+
+
+def simulated_script(check: str, figures: str) -> Findings:
+    install()
+    yield from run("python3", ROOT / "python/benchmarks/simulated.py", check, figures=[figures])
 
 
 def consortia(seeds: range) -> Findings:

@@ -5,6 +5,7 @@ use crate::data::{Data, Evaluation, Gathered, Mismatch, evaluate};
 use crate::engine::{Engine, EngineError};
 use crate::model::Tensor;
 use std::ops::Range;
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The results of some training steps.
@@ -53,7 +54,7 @@ pub enum TrainError {
 #[derive(Debug)]
 pub struct Trainer {
     engine: Engine,
-    data: Data,
+    data: Arc<Data>,
     sample_buffer: Gathered,
     /// The loss of the latest step that had a token to learn.
     last_loss: Option<f32>,
@@ -65,7 +66,12 @@ impl Trainer {
     /// # Errors
     /// [`TrainError::Mismatch`] if the model cannot train on it.
     pub fn new(engine: impl Into<Engine>, data: impl Into<Data>) -> Result<Trainer, TrainError> {
-        let (engine, data) = (engine.into(), data.into());
+        Trainer::with_shared_data(engine.into(), Arc::new(data.into()))
+    }
+
+    /// Like [`Trainer::new`], for data that other trainers read too.
+    #[doc(hidden)]
+    pub fn with_shared_data(engine: Engine, data: Arc<Data>) -> Result<Trainer, TrainError> {
         data.check(engine.shape())?;
         Ok(Trainer { engine, sample_buffer: data.sample_buffer(), data, last_loss: None })
     }
@@ -133,7 +139,7 @@ impl Trainer {
     /// Fails for a language model, or if the loss or gradient is not finite.
     #[doc(hidden)]
     pub fn record_gradient(&mut self, record: usize, into: &mut [f32]) -> Result<f32, EngineError> {
-        match &self.data {
+        match &*self.data {
             Data::Rows(table) => self.engine.gradient(table.record(record), into),
             Data::Texts(_) => Err(EngineError::Kind { model: self.engine.shape().name() }),
         }

@@ -156,6 +156,13 @@ impl Corpus {
         paths.into_iter()
     }
 
+    /// The number of training windows in each of the [`Corpus::paths`]. It is empty for token files and shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn windows_by_file(&self) -> Vec<u64> {
+        if let Samples::Windows(windows) = &self.samples { windows.by_source() } else { Vec::new() }
+    }
+
     /// Reads the shards of these samples, if the dataset has shards, so that [`Corpus::fill`] cannot fail for them.
     ///
     /// # Errors

@@ -200,6 +200,11 @@ impl Windows {
         [&self.training_ends, &self.validation_ends].map(|ends| ends.last().copied().unwrap_or(0))
     }
 
+    /// The number of training windows in each text.
+    pub(super) fn by_source(&self) -> Vec<u64> {
+        self.sources.iter().map(|source| source.training_windows(self.context)).collect()
+    }
+
     pub(super) fn paths(&self) -> Vec<&Path> {
         self.sources.iter().map(|source| source.path.as_path()).collect()
     }

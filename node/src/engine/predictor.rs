@@ -1,6 +1,6 @@
 //! Inference with a session's tabular model.
 
-use driftless_compute::{CpuEngine, EngineError, Shape, Tensor};
+use driftless_compute::{CpuEngine, EngineError};
 use driftless_protocol::agreed::manifest::{Schema, Target};
 use driftless_tables::Layer;
 
@@ -80,31 +80,7 @@ impl Predictor {
 
     /// The model's layers, for ONNX export.
     pub fn layers(&self) -> Vec<Layer> {
-        let tensors = self.engine.tensors();
-        let values = |tensor: &Tensor| self.engine.parameters()[tensor.range()].to_vec();
-        let pair = |pair: &[Tensor]| (values(&pair[0]), values(&pair[1]));
-        match self.engine.shape() {
-            Shape::Logistic(_) => {
-                let weight = values(&tensors[0]);
-                let halves = [-0.5, 0.5].iter().flat_map(|half| weight.iter().map(move |value| half * value));
-                vec![Layer::Dense { weight: halves.collect(), bias: vec![0.0; 2] }]
-            }
-            Shape::Cnn(shape) => {
-                let [first, second, last] = [0, 2, 4].map(|at| pair(&tensors[at..at + 2]));
-                let convolution =
-                    |(weight, bias)| [Layer::Convolution { weight, bias }, Layer::Relu, Layer::Pool];
-                let mut layers = vec![Layer::Image { channels: shape.channels, side: shape.side }];
-                layers.extend([first, second].into_iter().flat_map(convolution));
-                layers.extend([Layer::Flat, Layer::Dense { weight: last.0, bias: last.1 }]);
-                layers
-            }
-            _ => {
-                let dense = tensors.chunks(2).map(pair).map(|(weight, bias)| Layer::Dense { weight, bias });
-                let mut layers: Vec<Layer> = dense.flat_map(|layer| [layer, Layer::Relu]).collect();
-                layers.pop();
-                layers
-            }
-        }
+        driftless_presets::export::layers(self.engine.shape(), self.engine.parameters())
     }
 }
 

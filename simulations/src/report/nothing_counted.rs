@@ -78,7 +78,7 @@ fn transfer_time(world: &World, length: u64) -> String {
     rates.flatten().min().map_or_else(String::new, |rate| {
         let time = seconds(length.saturating_mul(1_000_000) / rate.max(1));
         format!(
-            ", and an update of {length} bytes takes {time} on the slowest link ({})",
+            ", and an update of {length} bytes takes {time} on the slowest link ({} at the end)",
             Rate::bytes_per_second(rate)
         )
     })

@@ -38,12 +38,14 @@ mod nat; // who can be dialled, and who cannot
 mod network; // jitter, loss, partitions, slow links
 mod old_copies;
 mod one_byte; // batches of steps
+mod one_byte_members; // unequal, late and absent members in them
 mod overlap; // rounds that hide an exchange
 mod own_data; // datasets, splits and pretrained models in scenarios
 mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells
 mod planned_link; // late joiners and slow links at real sizes
 mod random_worlds; // what a seed makes up
+mod real_files; // natural splits, the final model, and warnings about traces
 mod recorded; // a session computed again, and as a scenario
 mod recovery; // rollbacks, forks, and voters that switch off
 mod sweeps; // tables, figures and shards

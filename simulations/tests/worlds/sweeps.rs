@@ -66,6 +66,8 @@ fn two_merged_shards_give_the_files_of_the_whole_sweep() {
         assert_eq!(read(&format!("merged/{file}")), read(&format!("whole/{file}")), "{file}");
     }
 
+    assert!(here.path().join("merged/0003/final-model/model.safetensors").is_file());
+
     let table = read("whole/sweep.csv");
     let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split(',').collect()).collect();
     assert_eq!((lines.len(), BTreeSet::from_iter(&lines[0]).len()), (9, lines[8].len()), "{table}");
@@ -82,6 +84,30 @@ fn two_merged_shards_give_the_files_of_the_whole_sweep() {
     }
     let page = read("whole/index.html");
     assert!(page.contains("A &lt;small&gt; study") && page.contains("slowdown from 1 s to 2 s"));
+}
+
+#[test]
+fn adding_a_seed_repeats_no_finished_run() {
+    let folder = study();
+    std::fs::write(folder.path().join("in/study.toml"), STUDY.replace("seed = [1, 2]", "")).unwrap();
+    let trained = |options: &str| {
+        sweep(folder.path(), &format!("--vary period=4 {options}"), 0).matches(": done;").count()
+    };
+    assert_eq!(trained("--out s"), 2);
+    assert_eq!(trained("--out s --vary seed=1,2"), 2);
+    assert_eq!(trained("--out s --vary seed=3"), 2);
+    let all = "--vary seed=1,2,3,4";
+    let shards = std::thread::scope(|scope| {
+        let start = |shard| scope.spawn(move || trained(&format!("--out s {all} --shard {shard}/2")));
+        [1, 2].map(start).map(|shard| shard.join().unwrap())
+    });
+    assert_eq!((shards, trained(&format!("--out s {all}"))), ([0, 2], 0));
+    assert_eq!(trained(&format!("--out fresh {all}")), 8);
+    let read = |name: &str| std::fs::read(folder.path().join(name)).unwrap();
+    for file in ["sweep.csv", "curves.csv", "0004/final-model/model.safetensors"] {
+        assert!(read(&format!("s/{file}")) == read(&format!("fresh/{file}")), "{file}");
+    }
+    assert_eq!(trained("--out merged --vary seed=4,2 --merge s"), 0);
 }
 
 #[test]
@@ -130,8 +156,9 @@ fn the_loss_of_a_cost_model_is_not_plotted() {
 
 #[test]
 fn every_value_of_the_example_studies_is_valid() {
-    for file in Path::new(env!("CARGO_MANIFEST_DIR")).join("studies").read_dir().unwrap() {
-        let text = Scenario::text(&file.unwrap().path()).unwrap();
+    let entries = Path::new(env!("CARGO_MANIFEST_DIR")).join("studies").read_dir().unwrap();
+    for file in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
+        let text = Scenario::text(&file).unwrap();
         let table: toml::Table = toml::from_str(&text).unwrap();
         for (field, values) in table["sweep"].as_table().unwrap() {
             for value in values.as_array().unwrap() {

@@ -115,6 +115,7 @@ pub struct Table {
     repeated: Vec<u32>,
     /// Where each record of the training rows ends. If it is empty, each row is a record.
     record_ends: Vec<u32>,
+    files: Vec<(PathBuf, u64)>,
     split: Split,
     seed: [u8; 32],
 }
@@ -176,7 +177,7 @@ impl Table {
             (features, labels) = permuted(&features, &labels, shape.inputs, &shuffled(found));
         }
         let (training, repeated, record_ends) = (split.training(found), Vec::new(), Vec::new());
-        Ok(Table { features, labels, shape, training, repeated, record_ends, split, seed })
+        Ok(Table { features, labels, shape, training, repeated, record_ends, files: Vec::new(), split, seed })
     }
 
     /// Makes a table from rows that are split already. The training rows come first, and form records that end at
@@ -202,6 +203,7 @@ impl Table {
             training,
             repeated: Vec::new(),
             record_ends,
+            files: Vec::new(),
             split: Split::Shuffled,
             seed,
         }
@@ -254,7 +256,25 @@ impl Table {
         self.training as u64
     }
 
+    /// The files that [`Table::open`] has read, except those of IDX labels, with their numbers of rows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rows_by_file(&self) -> &[(PathBuf, u64)] {
+        &self.files
+    }
+
+    /// For each row in storage order, its index among the rows that the table was made from.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn source_rows(&self) -> Vec<usize> {
+        match self.split {
+            Split::Shuffled if self.record_ends.is_empty() => shuffled(self.labels.len()),
+            _ => (0..self.labels.len()).collect(),
+        }
+    }
+
     fn new(parts: Parts, options: TableOptions, seed: [u8; 32]) -> Result<Table, DataError> {
+        let files = parts.files();
         let mut rows = parts.assemble(options.inputs, options.split.fewest())?;
         let count = rows.labels.len();
         let training = options.split.training(count);
@@ -274,6 +294,7 @@ impl Table {
             training,
             repeated: Vec::new(),
             record_ends: Vec::new(),
+            files,
             split: options.split,
             seed,
         })

@@ -123,6 +123,11 @@ impl Parts {
         Ok(())
     }
 
+    /// Each file with its number of rows.
+    pub(super) fn files(&self) -> Vec<(PathBuf, u64)> {
+        self.parts.iter().map(|(path, part)| (path.clone(), part.labels.len() as u64)).collect()
+    }
+
     /// All rows together, at least `needed`.
     pub(super) fn assemble(self, inputs: Option<usize>, needed: usize) -> Result<Rows, DataError> {
         let Some((format, last)) =

@@ -4,7 +4,6 @@ use driftless_compute::Data;
 use driftless_output::OutputFolder;
 use driftless_protocol::agreed::manifest::Schema;
 use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx_as, output_name};
-use safetensors::tensor::{Dtype, TensorView};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
@@ -133,15 +132,8 @@ fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Option<f64>); 3]
 }
 
 fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
-    let failed = |error: safetensors::SafeTensorError| CommandError::Failed(error.to_string());
-    let parameters: Vec<u8> = offline.parameters()?.iter().flat_map(|value| value.to_le_bytes()).collect();
-    let views = shape_of(&offline.charter.manifest.model).tensors().into_iter().map(|tensor| {
-        let range = tensor.range();
-        let bytes = &parameters[4 * range.start..4 * range.end];
-        Ok((tensor.name.clone(), TensorView::new(Dtype::F32, tensor.shape.clone(), bytes)?))
-    });
-    let views: Vec<(String, TensorView<'_>)> = views.collect::<Result<_, _>>().map_err(failed)?;
-    safetensors::serialize(views, None).map_err(failed)
+    driftless_presets::export::weights(&shape_of(&offline.charter.manifest.model), &offline.parameters()?)
+        .map_err(|error| CommandError::Failed(error.to_string()))
 }
 
 fn model_type(schema: &Schema, layers: &[Layer]) -> String {
