@@ -169,6 +169,9 @@ fn token_and_chat_settings_are_in_every_members_export() {
     write("hf/generation_config.json", r#"{ "eos_token_id": 2, "temperature": 0.6 }"#);
     write("hf/tokenizer_config.json", r#"{ "eos_token": "w2", "name_or_path": "/home/ada" }"#);
     write("hf/chat_template.jinja", "{{ messages[0].content }}\n");
+    let carried = ["tokenizer.model", "vocab.json", "LICENSE", "USE_POLICY.md"];
+    let unrelated = ["pytorch_model.bin", "chats.json", "LICENSE_KEY.txt", "modeling.py"];
+    carried.iter().chain(&unrelated).for_each(|name| write(&format!("hf/{name}"), name));
 
     run(["import", &at("hf"), "--dir", &at("founder")]).done();
     let words = ["--committee", "steward", "--threads", "1", "--listen", "127.0.0.1:0"];
@@ -191,9 +194,20 @@ fn token_and_chat_settings_are_in_every_members_export() {
     assert_eq!(json("out/generation_config.json"), json("hf/generation_config.json"));
     assert_eq!(json("out/tokenizer_config.json"), serde_json::json!({ "eos_token": "w2" }));
     assert!(read("out/README.md").contains("| Certificate | block `"), "{}", read("out/README.md"));
+    assert_eq!(carried.map(|name| read(&format!("out/{name}"))), carried);
+    assert!(!unrelated.iter().any(|name| folder.path().join("out").join(name).exists()));
     write("out/README.md", "Ours.");
+    write("out/LICENSE", "Ours.");
     assert!(export("out", "bf16") < whole * 6 / 10);
-    assert_eq!(read("out/README.md"), "Ours.");
+    assert_eq!([read("out/README.md"), read("out/LICENSE")], ["Ours."; 2]);
+
+    std::fs::create_dir(at("hf/additional_chat_templates")).unwrap();
+    write("hf/additional_chat_templates/rag.jinja", "documents");
+    run(["import", &at("hf"), "--dir", &at("other")]).done();
+    let templates = serde_json::json!([
+        { "name": "default", "template": read("hf/chat_template.jinja") }, { "name": "rag", "template": "documents" },
+    ]);
+    assert_eq!(json("other/imports/hf/tokenizer_config.json")["chat_template"], templates);
 }
 
 /// Chat tokens were added to a tokenizer without resizing its model.

@@ -1,12 +1,17 @@
-//! A model's companion settings: special tokens, generation settings and the chat template. They travel with the model
-//! as one file, and are written into every export.
+//! A model's companion files: special tokens, generation settings, chat templates, vocabularies and the licence. They
+//! travel with the model as one file, and are written into every export.
 
+mod copies;
 mod generation;
+mod templates;
+
+pub use copies::{is_licence, is_vocabulary};
 
 use super::error::{HuggingFaceError, read_bytes, read_json};
 use super::file::{put, remove};
-use super::{CONFIG, CONFIG_BYTES, fused};
+use super::{CONFIG, CONFIG_BYTES, TOKENIZER, fused};
 use crate::data::Tokenizer;
+use copies::Copies;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -54,7 +59,7 @@ const TOKENIZER_CLASS: &str = "PreTrainedTokenizerFast";
 /// The size limit of the combined file.
 const MAX_BYTES: u64 = 8 * CONFIG_BYTES;
 
-/// The small settings files of a model's folder, without its shape and vocabulary.
+/// The small files of a model's folder, without its shape and its `tokenizer.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Companions {
@@ -62,9 +67,11 @@ pub struct Companions {
     tokens: Map<String, Value>,
     /// The files by name, each a JSON object or a string.
     files: BTreeMap<String, Value>,
+    #[serde(skip)]
+    copies: Copies,
 }
 
-/// Whether this is the name of a companion file.
+/// Whether this is the name of a settings file.
 pub(super) fn is_one(name: &str) -> bool {
     name == GENERATION || OF_TOKENIZER.contains(&name)
 }
@@ -79,7 +86,7 @@ impl Companions {
         let named = |name: &&str| Some(((*name).to_owned(), config.get(name)?.clone()));
         let tokens = TOKENS.iter().filter_map(named).filter(|(_, token)| !token.is_null()).collect();
         let files = read_files(directory, std::iter::once(GENERATION).chain(OF_TOKENIZER))?;
-        let mut companions = Companions { tokens, files };
+        let mut companions = Companions { tokens, files, copies: Copies::of_folder(directory) };
         if config.get("model_type").is_some_and(|name| name == fused::MODEL_TYPE) {
             companions.set_model_type(fused::MODEL_TYPE);
         }
@@ -91,7 +98,11 @@ impl Companions {
     /// # Errors
     /// As [`Companions::of_folder`].
     pub fn with_tokenizer(mut self, tokenizer: &Path) -> Result<Companions, HuggingFaceError> {
-        let beside = read_files(tokenizer.parent().unwrap_or(Path::new("")), OF_TOKENIZER.into_iter())?;
+        let directory = tokenizer.parent().unwrap_or(Path::new(""));
+        let beside = read_files(directory, OF_TOKENIZER.into_iter())?;
+        // Any other vocabulary could contradict this tokenizer.
+        let is_its_folder = beside.contains_key(TOKENIZER_CONFIG) && tokenizer.ends_with(TOKENIZER);
+        self.copies.replace_vocabularies(is_its_folder.then_some(directory));
         if beside.contains_key(TOKENIZER_CONFIG) {
             self.files.retain(|name, _| name == GENERATION);
             self.files.extend(beside);
@@ -159,7 +170,15 @@ impl Companions {
         Some(token.get("content").unwrap_or(token).clone()).filter(Value::is_string)
     }
 
-    /// Whether nothing is known.
+    /// A warning for each companion file of the model's folder that exports will lack.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.copies.left_out.iter().map(|(name, reason)| {
+            format!("warning: exports will lack the model's {name} ({reason}); copy it there if you need it")
+        })
+    }
+
+    /// Whether no settings are known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tokens.is_empty() && self.files.is_empty()
@@ -171,8 +190,9 @@ impl Companions {
     /// Fails if the file cannot be read or is invalid.
     pub fn load(path: &Path) -> Result<Companions, HuggingFaceError> {
         let wrong = |reason: String| HuggingFaceError::Config { path: path.into(), reason };
-        let found: Companions =
+        let mut found: Companions =
             serde_json::from_value(read_json(path, MAX_BYTES)?).map_err(|error| wrong(error.to_string()))?;
+        found.copies = Copies::extract(&mut found.files).map_err(|error| wrong(error.to_string()))?;
         let expected = |(name, value): (&String, &Value)| match name.as_str() {
             TEMPLATE => value.is_string(),
             name => is_one(name) && value.is_object(),
@@ -190,7 +210,9 @@ impl Companions {
     /// # Errors
     /// Fails if the file cannot be written or would be too large.
     pub fn save(&self, path: &Path) -> Result<(), HuggingFaceError> {
-        let text = json!(self).to_string();
+        let mut sent = self.clone();
+        self.copies.embed(&mut sent.files);
+        let text = json!(sent).to_string();
         let bytes = text.len() as u64;
         if bytes > MAX_BYTES {
             let part = "settings of the model";
@@ -224,7 +246,7 @@ impl Companions {
                 }
             }
         }
-        Ok(())
+        self.copies.write(directory)
     }
 }
 
@@ -249,7 +271,12 @@ fn read_files<'a>(
     names: impl Iterator<Item = &'a str>,
 ) -> Result<BTreeMap<String, Value>, HuggingFaceError> {
     let there = names.map(|name| (name, directory.join(name))).filter(|(_, path)| path.is_file());
-    there.map(|(name, path)| Ok((name.to_owned(), read_file(name, &path)?))).collect()
+    let mut files = BTreeMap::new();
+    for (name, path) in there {
+        files.insert(name.to_owned(), read_file(name, &path)?);
+    }
+    templates::gather(directory, &mut files)?;
+    Ok(files)
 }
 
 fn read_file(name: &str, path: &Path) -> Result<Value, HuggingFaceError> {

@@ -21,6 +21,8 @@ pub use chat::ChatTemplate;
 #[doc(hidden)]
 pub use chat::{Omission, Rendered};
 pub use companions::Companions;
+#[doc(hidden)]
+pub use companions::{is_licence, is_vocabulary};
 pub use config::family_name;
 #[doc(hidden)]
 pub use config::to_json as config_json;
@@ -53,11 +55,13 @@ const CONFIG_BYTES: u64 = 1 << 20;
 /// The suffix of a file that is being written.
 const TEMPORARY: &str = ".tmp";
 
-/// Whether [`export()`] or [`export_adapters`] writes a file of this name, including their temporary files.
+/// Whether [`export()`] or [`export_adapters`] writes a file of this name, including their temporary files. A licence
+/// does not count, because they never replace one.
 pub fn is_exported(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
     [CONFIG, TOKENIZER].contains(&name)
         || companions::is_one(name)
+        || is_vocabulary(name)
         || weights::is_of_weights(name)
         || peft::is_one(name)
 }

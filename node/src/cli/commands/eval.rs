@@ -294,8 +294,8 @@ pub(crate) fn load_built_in(
 ) -> Result<Offline, CommandError> {
     let offline = load(dir, argument, output)?;
     if offline.charter.manifest.model.is_external() {
-        let reason =
-            "only its training script can run this session's model; `driftless export` writes its parameters";
+        let reason = "only its training script can run this session's model; `driftless export` writes its parameters. \
+             After `python -m driftless finetune`, load the saved folder with transformers";
         return Err(CommandError::Failed(reason.into()));
     }
     Ok(offline)

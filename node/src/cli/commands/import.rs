@@ -72,6 +72,7 @@ pub(crate) async fn run(
         )));
     }
     let companions = Companions::of_folder(&from)?;
+    companions.warnings().for_each(|warning| output.note(&warning));
     let how =
         ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
     let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;

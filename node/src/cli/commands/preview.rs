@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::huggingface::{self, HuggingFaceError, Imported};
+use driftless_compute::Tokenizer;
+use driftless_compute::huggingface::{self, Companions, HuggingFaceError, Imported};
 use driftless_compute::sequences::Sample;
 use serde::Serialize;
 
@@ -11,6 +12,7 @@ use crate::cli::flags::ColumnFlag;
 use crate::creation::hub::{Files, Hub};
 use crate::creation::source::pretrained;
 use crate::error::CommandError;
+use crate::inference::generation::end_token;
 use crate::terminal::output::Output;
 use driftless_tables::datasets::Split;
 use driftless_tables::preparation::Dataset;
@@ -64,6 +66,8 @@ struct TokensEvent<'a> {
     tokens: &'a [u32],
     is_document: bool,
     is_validation: bool,
+    /// The token with which the chat template ends an answer.
+    end_token: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -80,7 +84,12 @@ struct Model {
     context: usize,
 }
 
-fn model_of(options: &PreviewArguments, folder: &Path, scratch: &Path) -> Result<Model, CommandError> {
+fn model_of(
+    options: &PreviewArguments,
+    folder: &Path,
+    scratch: &Path,
+    output: Output,
+) -> Result<Model, CommandError> {
     let tokenizer = match &options.tokenizer {
         Some(given) => Ok(Some(given.clone())),
         None => huggingface::find_tokenizer(folder, scratch),
@@ -99,7 +108,7 @@ fn model_of(options: &PreviewArguments, folder: &Path, scratch: &Path) -> Result
     Ok(Model {
         context,
         tokenizer: tokenizer?,
-        companions: pretrained::companions(folder, options.tokenizer.as_deref(), scratch)?,
+        companions: pretrained::companions(folder, options.tokenizer.as_deref(), scratch, output)?,
     })
 }
 
@@ -108,11 +117,17 @@ pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -
         tempfile::tempdir().map_err(|source| CommandError::File { path: std::env::temp_dir(), source })?;
     let (folder, data) =
         (hub.model(&options.from, Files::Settings).await?, hub.dataset(&options.data).await?.paths);
-    let model = model_of(options, &folder, scratch.path())?;
+    let model = model_of(options, &folder, scratch.path(), output)?;
     let reads = Reads { tokenizer: model.tokenizer.as_deref(), companions: model.companions.as_deref() };
     let dataset = Dataset::new(&data, &options.columns.names, reads)?;
     let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;
     let most = options.samples.unwrap_or(if output.is_json() { usize::MAX } else { 3 });
+    let end_token = match reads.companions.zip(reads.tokenizer).filter(|_| options.tokens) {
+        Some((companions, tokenizer)) => {
+            end_token(&Companions::load(companions)?, &Tokenizer::load(tokenizer)?)
+        }
+        None => None,
+    };
     let (mut shown, mut count) = (Vec::new(), 0);
     // The default context is shorter than the model's only if every sample fits into it.
     let summary = dataset.samples(&mut |sample, split| {
@@ -120,7 +135,7 @@ pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -
         if count <= most && output.is_json() && options.tokens {
             let (tokens, is_document, is_validation) =
                 (sample.tokens(), sample.is_document(), split == Split::Validation);
-            output.object(&TokensEvent { event: "tokens", tokens, is_document, is_validation });
+            output.object(&TokensEvent { event: "tokens", tokens, is_document, is_validation, end_token });
         } else if count <= most && output.is_json() {
             let spans = sample.spans(model.context).into_iter().map(|(text, learned)| Span { text, learned });
             output.object(&SampleEvent { event: "sample", spans: spans.collect() });

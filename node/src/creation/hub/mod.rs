@@ -23,7 +23,7 @@ use snapshot::Snapshot;
 pub(crate) enum Files {
     /// The configuration, the tokenizer and the chat template.
     Settings,
-    /// Those and the weights.
+    /// Those, the weights and the other companion files.
     All,
 }
 
@@ -139,11 +139,23 @@ impl Connection {
         let has = |file: &str| names.iter().any(|name| name == file);
         let is_setting = |file: &&String| match file.as_str() {
             "vocab.json" | "merges.txt" | "added_tokens.json" => !has("tokenizer.json"),
+            file if huggingface::is_vocabulary(file) => false,
             file => {
                 huggingface::is_exported(file) && !file.starts_with("model") && !file.starts_with("adapter_")
             }
         };
         snapshot.fetch(&names.iter().filter(is_setting).map(String::as_str).collect::<Vec<_>>()).await?;
+        let is_extra = |file: &&String| {
+            let is_copy = huggingface::is_vocabulary(file) || huggingface::is_licence(file);
+            let is_template = file.starts_with("additional_chat_templates/") && file.ends_with(".jinja");
+            is_template || (is_copy && files == Files::All)
+        };
+        for file in names.iter().filter(is_extra) {
+            // A cache that lacks these is still enough to train offline.
+            if let Err(error) = snapshot.fetch(&[file.as_str()]).await {
+                self.output.note(&format!("warning: exports will lack one of the model's files: {error}"));
+            }
+        }
         if files == Files::All {
             // Refuse an unsupported model before the long download.
             huggingface::read_shape(&folder)?;

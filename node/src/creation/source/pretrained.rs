@@ -103,7 +103,7 @@ impl Pretrained {
             Some(tokenizer) => added_tokens(tokenizer, own.as_deref(), model.shape(), output)?,
             None => 0..0,
         };
-        let companions = companions(from, self.text.tokenizer.as_deref(), scratch)?;
+        let companions = companions(from, self.text.tokenizer.as_deref(), scratch, output)?;
         let base = self.lora.map(|_| scratch.join("model.safetensors"));
         let (shape, parameters, new_tokens) = match &base {
             Some(base) => {
@@ -146,12 +146,14 @@ pub(crate) fn companions(
     from: &Path,
     tokenizer: Option<&Path>,
     scratch: &Path,
+    output: Output,
 ) -> Result<Option<PathBuf>, CommandError> {
     let known = Companions::of_folder(from)?;
     let known = match tokenizer {
         Some(tokenizer) => known.with_tokenizer(tokenizer)?,
         None => known,
     };
+    known.warnings().for_each(|warning| output.note(&warning));
     if known.is_empty() {
         return Ok(None);
     }

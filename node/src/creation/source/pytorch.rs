@@ -1,6 +1,6 @@
 //! Tells how the Python package fine-tunes a model that the built-in engines do not support.
 
-use driftless_compute::huggingface::HuggingFaceError;
+use driftless_compute::huggingface::{HuggingFaceError, Quantization};
 use driftless_protocol::method::codec::Codec;
 
 use super::pretrained::Pretrained;
@@ -32,6 +32,8 @@ pub(super) fn instead(
     let columns = Some(model.text.columns.join(",")).filter(|names| !names.is_empty());
     let mut common = format!("--from {} --data {}", quoted(model.folder.display()), data.join(" "));
     common += &[flag("lora", model.lora), flag("context", model.context), flag("column", columns)].concat();
+    common +=
+        &flag("base-bits", model.quantization.map(|codes| if codes == Quantization::Int8 { 8 } else { 4 }));
     common += &flag("learning-rate", request.and_then(|request| request.overrides.learning_rate));
     let own = request.map_or(String::new(), |request| {
         let private = if request.sites.are_private { " --private" } else { "" };
@@ -49,7 +51,6 @@ pub(super) fn instead(
     }
     let name = request.map_or("NAME".into(), |request| quoted(&request.name));
     let lacking: String = [
-        ("--base-bits", model.quantization.is_some()),
         ("--tokenizer", model.text.tokenizer.is_some()),
         ("--stop-at or --tokens", request.is_some_and(|request| request.overrides.budget_tokens.is_some())),
     ]

@@ -22,14 +22,20 @@ pub(crate) fn selector(data: &Folder, manifest: &Manifest) -> String {
     }
 }
 
-/// The commands for this kind of model. `FILE` stands for a table, unless this site has its own.
+/// The commands for this kind of model. `FILE` stands for a table, unless this site has its own, and `MODEL`
+/// for the base model.
 pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> {
     let (folder, session) = (data.session(manifest.id()), selector(data, manifest));
     let own_table =
         folder.private_data().ok().and_then(|files| files.into_iter().find(|file| file.is_file()));
     let eval = (own_table.is_some() || !manifest.data.is_private()).then(|| format!("eval {session}"));
     let export = Some(format!("export {session} --out {session}-model"));
-    let commands = if manifest.model.is_external() {
+    // `python -m driftless finetune` stores these files, and saves its own result as NAME-model or NAME-adapter.
+    let commands = if folder.path().join("trainer/companions").is_dir() {
+        let has_adapters = folder.path().join("trainer/adapter_names.json").exists();
+        let adapters = if has_adapters { " --adapters MODEL" } else { "" };
+        vec![Some(format!("export {session}{adapters} --out {session}-export"))]
+    } else if manifest.model.is_external() {
         vec![export]
     } else if manifest.model.is_of_texts() {
         let verb = if has_chat_template(&folder, manifest) { "chat" } else { "sample" };

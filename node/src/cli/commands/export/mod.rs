@@ -2,6 +2,7 @@
 
 mod coefficients;
 mod external;
+mod finetuned;
 mod model_card;
 mod pooled;
 mod privacy;
@@ -66,12 +67,15 @@ pub enum NumberType {
 
 /// Writes the folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    check_empty(&options.out)?;
     let offline =
         load(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
+    check_empty(&options.out, &finetuned::companions(&offline))?;
     if offline.charter.manifest.model.is_external() {
         if options.credits {
             return Err(CommandError::Usage("the export of a script's model has no model card for --credits; `driftless members` lists the contributors".into()));
+        }
+        if finetuned::companions(&offline).is_dir() {
+            return finetuned::run(&offline, options, output);
         }
         return external::run(&offline, options, output);
     }
@@ -110,6 +114,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         None => "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load",
     };
     model_card::write(folder.staging(), &offline, options)?;
+    keep_licences(folder.staging(), &options.out, output)?;
     let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());
     folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(&options.out))?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
@@ -129,9 +134,34 @@ fn is_superseded(name: &str, exports_adapters: bool) -> bool {
     huggingface::is_exported(name) && !is_of_other_kind
 }
 
+/// Leaves the licence files that are already in `out` as they are.
+fn keep_licences(staging: &Path, out: &Path, output: Output) -> Result<(), CommandError> {
+    for entry in std::fs::read_dir(staging).map_err(files::failed(out))? {
+        let name = entry.map_err(files::failed(out))?.file_name();
+        let (new, old) = (staging.join(&name), out.join(&name));
+        if name.to_str().is_some_and(huggingface::is_licence) && old.exists() {
+            if std::fs::read(&old).ok() != std::fs::read(&new).ok() {
+                output.note(&format!("note: {} is kept, but differs from the base model's", old.display()));
+            }
+            std::fs::remove_file(&new).map_err(files::failed(out))?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the folder has weights that `transformers` has not saved, and so is neither a base model nor a tokenizer's.
+fn has_exported_weights(out: &Path) -> bool {
+    let weights = ["model.safetensors", "model.safetensors.index.json", "adapter_model.safetensors"];
+    weights.iter().any(|name| out.join(name).exists()) && !is_saved_by_transformers(out)
+}
+
+fn is_saved_by_transformers(out: &Path) -> bool {
+    std::fs::read_to_string(out.join("config.json")).is_ok_and(|text| text.contains("transformers_version"))
+}
+
 /// Checks that the folder holds only an earlier export and repository files such as `.git` or a licence, so
-/// that no other file is overwritten.
-fn check_empty(out: &Path) -> Result<(), CommandError> {
+/// that no other file is overwritten. The files in `companions` are part of an export too.
+fn check_empty(out: &Path, companions: &Path) -> Result<(), CommandError> {
     let failed = |source| CommandError::File { path: out.to_owned(), source };
     let entries = match std::fs::read_dir(out) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -141,7 +171,10 @@ fn check_empty(out: &Path) -> Result<(), CommandError> {
         let name = entry.map_err(failed)?.file_name();
         let name = name.to_string_lossy();
         let of_hub = name.starts_with('.') || name == model_card::CARD || name.starts_with("LICENSE");
-        if !(of_hub || huggingface::is_exported(&name) || table::is_exported(&name)) {
+        let is_vocabulary = huggingface::is_vocabulary(&name);
+        let is_copy = (is_vocabulary || companions.join(&*name).exists()) && has_exported_weights(out);
+        let is_of_model = is_copy || (huggingface::is_exported(&name) && !is_vocabulary);
+        if !(of_hub || is_of_model || huggingface::is_licence(&name) || table::is_exported(&name)) {
             return Err(CommandError::Failed(format!(
                 "cannot export to {}: it contains {name}, which is not part of an earlier export; give a \
                  new or empty folder with --out",

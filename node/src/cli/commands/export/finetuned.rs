@@ -1,0 +1,132 @@
+//! Exports a session of `python -m driftless finetune`, which stores everything but the weights in the session's folder.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use driftless_output::OutputFolder;
+use safetensors::Dtype;
+use safetensors::tensor::TensorView;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::{Options, external, is_saved_by_transformers, is_superseded, keep_licences};
+use crate::engine::tensor_table;
+use crate::error::CommandError;
+use crate::files;
+use crate::offline::Offline;
+use crate::terminal::output::Output;
+
+/// With LoRA, this file gives each tensor of PEFT's file its name in the session.
+const NAMES: &str = "trainer/adapter_names.json";
+const CONFIG: &str = "trainer/adapter_config.json";
+
+/// The folder with the model's companion files. Other sessions have none.
+pub(super) fn companions(offline: &Offline) -> PathBuf {
+    offline.folder.path().join("trainer/companions")
+}
+
+pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
+    let has_adapters = offline.folder.path().join(NAMES).exists();
+    if options.dtype.is_some() || (options.adapters.is_some() && !has_adapters) {
+        let reason =
+            "a session of `finetune` is exported without --dtype, and has --adapters only with --lora";
+        return Err(CommandError::Usage(reason.into()));
+    }
+    let out = &options.out;
+    if is_saved_by_transformers(out) {
+        return Err(CommandError::Failed(format!(
+            "cannot export to {}: that would damage the complete model in it; give a new or empty folder with --out",
+            out.display()
+        )));
+    }
+    let folder = OutputFolder::new(out).map_err(files::failed(out))?;
+    let subfolders = copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
+    keep_licences(folder.staging(), out, output)?;
+    if let Some(base) = &options.adapters {
+        write_adapters(offline, base, folder.staging())?;
+    }
+    // The weights of an earlier export stay until the new ones replace them.
+    let is_stale =
+        |name: &str| name != "model.safetensors" && is_superseded(name, options.adapters.is_some());
+    folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(out))?;
+    for name in subfolders {
+        copy_files(&companions(offline).join(&name), &out.join(&name)).map_err(files::failed(out))?;
+    }
+    if options.adapters.is_none() {
+        if !out.join("config.json").exists() {
+            let other = if has_adapters { ", and `export --adapters MODEL` one that PEFT loads" } else { "" };
+            output
+                .note(&format!("note: the `finetune` command saves a folder that transformers loads{other}"));
+        }
+        return external::run(offline, options, output);
+    }
+    let (height, digest) = (offline.state.control.height, offline.state.digest());
+    let object =
+        json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
+    output.result(&object, || {
+        format!(
+            "wrote {} (height {height}, state {}): an adapter that PEFT can load",
+            out.display(),
+            digest.short()
+        )
+    });
+    Ok(())
+}
+
+/// Copies the files of a folder, and returns the names of its subfolders.
+fn copy_files(from: &Path, to: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::create_dir_all(to)?;
+    let mut subfolders = Vec::new();
+    for entry in fs::read_dir(from)? {
+        let name = PathBuf::from(entry?.file_name());
+        if from.join(&name).is_dir() {
+            subfolders.push(name);
+        } else {
+            fs::copy(from.join(&name), to.join(&name))?;
+        }
+    }
+    Ok(subfolders)
+}
+
+fn write_adapters(offline: &Offline, base: &str, into: &Path) -> Result<(), CommandError> {
+    let mut config: Map<String, Value> = read(offline, CONFIG)?;
+    config.insert("base_model_name_or_path".into(), base.into());
+    let path = into.join("adapter_config.json");
+    fs::write(&path, format!("{:#}\n", Value::Object(config))).map_err(files::failed(&path))?;
+
+    let mut parameters = offline.parameters()?;
+    parameters.drain(offline.charter.manifest.added_values());
+    let table = tensor_table::read(&offline.companions().unwrap_or_default(), parameters.len() as u64);
+    let table = table.map_err(CommandError::Failed)?;
+    let failed = |error: safetensors::SafeTensorError| {
+        CommandError::Failed(format!("cannot write the adapter: {error}"))
+    };
+    let (mut views, mut end) = (BTreeMap::new(), 0);
+    for tensor in table.all() {
+        let start = end;
+        end += tensor.shape.iter().product::<usize>();
+        let bytes = bytemuck::cast_slice(&parameters[start..end]);
+        views.insert(
+            tensor.name.clone(),
+            TensorView::new(Dtype::F32, tensor.shape.clone(), bytes).map_err(failed)?,
+        );
+    }
+    let names: BTreeMap<String, String> = read(offline, NAMES)?;
+    let renamed: Option<Vec<_>> =
+        names.into_iter().map(|(name, ours)| Some((name, views.get(&ours)?.clone()))).collect();
+    let renamed = renamed.ok_or_else(|| damaged(NAMES))?;
+    safetensors::serialize_to_file(renamed, None, &into.join("adapter_model.safetensors")).map_err(failed)
+}
+
+fn read<T: DeserializeOwned>(offline: &Offline, name: &str) -> Result<T, CommandError> {
+    let path = offline.folder.path().join(name);
+    serde_json::from_slice(&fs::read(&path).map_err(files::failed(&path))?).map_err(|_| damaged(name))
+}
+
+fn damaged(name: &str) -> CommandError {
+    CommandError::Failed(format!(
+        "the session's {name} is damaged; run its `finetune` command again to replace it"
+    ))
+}
