@@ -1,20 +1,25 @@
 """Fine-tunes any causal language model of transformers, with the dataset formats and defaults of `driftless new`."""
 
 import argparse
+import contextlib
+import gc
 import json
 import math
-import os
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import torch
 from peft import LoraConfig, get_peft_model
-from transformers import AutoModelForCausalLM, AutoTokenizer
 
-from driftless._errors import DriftlessError
-from driftless._peer import create, join
+from driftless import _adapters, _saving
+from driftless._errors import DriftlessError, logger
+from driftless._memory import Budget
+from driftless._opening import script_folder
+from driftless._peer import Peer, create, join
+from driftless._pretrained import OWN_SCRIPT, Pretrained, freeze_other_modalities
 from driftless._program import error_in, flags, program
 from driftless._steps import IGNORED, Sequences, Settings, Steps, adamw
 
@@ -22,6 +27,7 @@ _UNLEARNED = 1 << 31
 _LONGEST_CONTEXT = 2048
 # The most sequences that the validation loss is measured on.
 _VALIDATED = 64
+_MISMATCH = "this model is not the session's"
 
 
 class _Dataset(NamedTuple):
@@ -30,6 +36,8 @@ class _Dataset(NamedTuple):
     training: Any
     validation: list[torch.Tensor]
     has_answers: bool
+    # The token with which the chat template ends an answer.
+    end_token: int | None
 
 
 def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context: int) -> Iterator[dict[str, Any]]:
@@ -40,6 +48,8 @@ def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context
     ):
         tokenizer.save_pretrained(folder)
         config.save_pretrained(folder)
+        if not any(Path(folder, name).exists() for name in ("tokenizer.json", "merges.txt")):
+            raise DriftlessError(f"transformers cannot save this model's tokenizer as a tokenizer.json. {OWN_SCRIPT}")
         options = {"dir": arguments.dir, "from": folder, "context": context, "column": arguments.column}
         command = [program(), "--json", "preview", "--tokens", *flags({**options, "data": arguments.data})]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=notes) as preview:
@@ -53,7 +63,9 @@ def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context
 def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
     answers: list[list[torch.Tensor]] = [[], []]
     documents: list[list[torch.Tensor]] = [[], []]
+    end_token = None
     for sample in samples:
+        end_token = sample.get("end_token")
         # The flag of a token that is not learned becomes its sign.
         tokens = torch.tensor(sample["tokens"]).to(torch.int32)
         (documents if sample["is_document"] else answers)[sample["is_validation"]].append(tokens)
@@ -65,7 +77,7 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
     if not validation:
         kept = len(training) - len(training) // 10
         training, validation = training[:kept], training[kept:]
-    return _Dataset(training, validation, bool(answers[0]))
+    return _Dataset(training, validation, bool(answers[0]), end_token)
 
 
 def _batch(samples: list[torch.Tensor]) -> Sequences:
@@ -82,7 +94,6 @@ def _validate(model: Any, steps: Steps, samples: list[torch.Tensor], when: str) 
         count += int((targets >= 0).sum())
     if count:
         print(f"validation loss {when}: {total / count:.4f}", flush=True)
-    model.train()
 
 
 def _rate(progress: float) -> float:
@@ -92,51 +103,150 @@ def _rate(progress: float) -> float:
     return 0.55 + 0.45 * math.cos(math.pi * (progress - 0.05) / 0.95)
 
 
-def _load(arguments: argparse.Namespace, device: torch.device) -> tuple[Any, Any]:
-    name, revision = arguments.model, None
-    if "@" in name and not os.path.exists(name):
-        name, _, revision = name.partition("@")
-    # Frozen weights may keep their precision, which is slow on most CPUs.
-    dtype = "auto" if arguments.lora and device.type != "cpu" else torch.float32
+def _memory_limit(arguments: argparse.Namespace) -> int | None:
+    """That of `driftless set --memory`. If the data folder is unusable, the node will say so."""
+    done = subprocess.run([program(), "--json", "set", *flags({"dir": arguments.dir})], capture_output=True)
+    return json.loads(done.stdout)["usage"]["memory"]["limit"] if done.returncode == 0 else None
+
+
+def _check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.device) -> None:
+    """Compares the weights alone with the budget, before they are downloaded or read."""
+    if hasattr(base.config, "quantization_config"):
+        return
+    outline, budget = base.outline(), Budget(device, {"limit": _memory_limit(arguments)})
+    is_narrow = arguments.lora and device.type != "cpu"
+    sizes = {id(one): float(one.nbytes if is_narrow else 4 * one.numel()) for one in outline.parameters()}
+    if arguments.base_bits:
+        layers = (one for one in outline.get_decoder().modules() if isinstance(one, _adapters.LINEAR))
+        sizes |= {id(one.weight): one.weight.numel() * arguments.base_bits / 8 for one in layers}
     try:
-        model: Any = AutoModelForCausalLM.from_pretrained(name, revision=revision, dtype=dtype)
-        return model.to(device), AutoTokenizer.from_pretrained(name, revision=revision)
-    except (OSError, ValueError) as error:
-        raise DriftlessError(f"transformers cannot load {name} as a causal language model: {error}") from error
+        budget.require(budget.held() + sum(sizes.values()))
+    except DriftlessError as error:
+        if arguments.base_bits == 4:
+            raise
+        raise DriftlessError(f"{error}. A session with --lora --base-bits 4 needs the least") from error
+
+
+class _Trainer:
+    """The model as a session trains it.
+
+    In a session of an earlier release, which is not `is_whole`, that is what AutoModelForCausalLM loads, with adapters
+    on all its linear layers and nothing else.
+    """
+
+    def __init__(
+        self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, is_whole: bool
+    ) -> None:
+        self._arguments, self._data, self._device = arguments, data, settings.device
+        # Frozen weights may keep their precision, which is slow on most CPUs.
+        is_narrow = arguments.lora and self._device.type != "cpu"
+        self.model = base.load("auto" if is_narrow or arguments.base_bits else torch.float32, is_whole)
+        self.differs_from_earlier = is_whole and base.is_multimodal
+        if self.differs_from_earlier:
+            freeze_other_modalities(self.model)
+        if arguments.lora:
+            self._add_adapters(base, is_whole)
+        if arguments.base_bits:
+            _adapters.quantize(self.model, arguments.base_bits, self._device)
+            self.model = self.model if is_narrow else self.model.float()
+        self._steps = Steps(self.model.to(self._device), settings)
+        self._peak = arguments.learning_rate or (2e-4 if arguments.lora else 5e-5)
+        trained = [tensor for tensor in self.model.parameters() if tensor.requires_grad]
+        self._optimizer = adamw(trained, self._device, lr=self._peak, weight_decay=0.01)
+
+    def _add_adapters(self, base: Pretrained, is_whole: bool) -> None:
+        rank, choices = self._arguments.lora, dict[str, Any]()
+        if is_whole and (layers := _adapters.unadapted_layers(self.model)):
+            choices["exclude_modules"] = layers
+        if is_whole and (rows := _adapters.untrained_rows(self.model, base.tokenizer, self._data.end_token)):
+            choices["trainable_token_indices"] = rows
+            tokens = base.tokenizer.convert_ids_to_tokens(next(iter(rows.values())))
+            print(f"the model has not learned its chat template, so the rows of {tokens} are trained too")
+        self.differs_from_earlier |= bool(choices)
+        config = LoraConfig(r=rank, lora_alpha=2 * rank, target_modules="all-linear", **choices)
+        # With a task type, AutoPeftModel would load only the language model of a multimodal one.
+        config.task_type = None if base.is_multimodal else "CAUSAL_LM"
+        try:
+            self.model = get_peft_model(self.model, config, revision=base.revision)
+        except ValueError as error:
+            raise DriftlessError(f"PEFT cannot adapt {base.name}, so try it without --lora: {error}") from error
+
+    def validate(self, when: str) -> None:
+        try:
+            _validate(self.model, self._steps, self._data.validation, when)
+        except (AttributeError, NotImplementedError, TypeError, ValueError) as error:
+            raise DriftlessError(f"this model cannot run on text alone ({error}). {OWN_SCRIPT}") from error
+
+    def open(self, options: dict[str, Any]) -> Peer:
+        arguments, data, options = self._arguments, self._data, {**options, "dir": self._arguments.dir}
+        if arguments.join:
+            return join(arguments.join, self.model, self._optimizer, **options)
+        options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
+        return create(arguments.name, self.model, self._optimizer, dataset_size=len(data.training), **options)
+
+    def train(self, peer: Peer) -> None:
+        self.model.train()
+        if description := peer._member.description:
+            budget, longest = Budget(self._device, description.get("memory")), max(map(len, self._data.training))
+            self._steps.fit(budget, [self._optimizer], longest - 1, peer.batch_size)
+        for batch in peer.batches(self._data.training, collate_fn=_batch):
+            self._optimizer.param_groups[0]["lr"] = self._peak * _rate(peer.progress)
+            peer.step(self._steps.take(batch, [self._optimizer], clip=1.0))
+
+
+def _open(
+    arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, options: dict[str, Any]
+) -> tuple[_Trainer, Peer]:
+    """Only a session's tensors show whether an earlier release has created it, so its model is tried second."""
+    trainer = _Trainer(arguments, settings, base, data, is_whole=True)
+    trainer.validate("before")
+    try:
+        return trainer, trainer.open(options)
+    except DriftlessError as error:
+        if not (mismatch := str(error)).startswith(_MISMATCH):
+            raise
+    if trainer.differs_from_earlier and not arguments.base_bits:
+        del trainer
+        gc.collect()
+        with contextlib.suppress(DriftlessError):
+            trainer = _Trainer(arguments, settings, base, data, is_whole=False)
+            return trainer, trainer.open(options)
+    raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
+
+
+def _output_folder(arguments: argparse.Namespace) -> Path:
+    out = Path(arguments.out or f"{arguments.name or 'finetuned'}-{'adapter' if arguments.adapters else 'model'}")
+    if out.exists() and not arguments.out:
+        raise DriftlessError(f"{out} exists; name it with --out to replace its model, or name another folder")
+    _saving.check_folder(out, arguments.adapters)
+    return out
 
 
 def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, Any]) -> None:
-    """Trains until the session ends, and saves the model. `options` are further ones of `create` or `join`."""
-    out = arguments.out or f"{arguments.name or 'finetuned'}-model"
-    if os.path.exists(out) and not arguments.out:
-        raise DriftlessError(f"{out} exists; name it with --out to replace its model, or name another folder")
-    model, tokenizer = _load(arguments, settings.device)
-    positions = getattr(model.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
+    """Trains until the session ends, and saves the result. `options` are further ones of `create` or `join`."""
+    if (arguments.adapters or arguments.base_bits) and not arguments.lora:
+        raise DriftlessError("--adapters and --base-bits need --lora")
+    out, base = _output_folder(arguments), Pretrained(arguments.model)
+    _check_memory(arguments, base, settings.device)
+    positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
     context = arguments.context or min(positions, _LONGEST_CONTEXT)
-    data = _dataset(_samples(arguments, tokenizer, model.config, context), context)
-    if rank := arguments.lora:
-        model = get_peft_model(model, LoraConfig(r=rank, lora_alpha=2 * rank, target_modules="all-linear"))
-    steps = Steps(model, settings)
-    _validate(model, steps, data.validation, "before")
-    trained = [tensor for tensor in model.parameters() if tensor.requires_grad]
-    peak = arguments.learning_rate or (2e-4 if rank else 5e-5)
-    optimizer = adamw(trained, settings.device, lr=peak, weight_decay=0.01)
-    options = {**options, "dir": arguments.dir}
-    if arguments.join:
-        peer = join(arguments.join, model, optimizer, **options)
-    else:
-        options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
-        peer = create(arguments.name, model, optimizer, dataset_size=len(data.training), **options)
+    data = _dataset(_samples(arguments, base.tokenizer, base.config, context), context)
+    if not data.training:
+        raise DriftlessError(f"the dataset has nothing to learn within {context} tokens; check it, or raise --context")
+    trainer, peer = _open(arguments, settings, base, data, options)
     with peer:
+        if not base.is_whole(trainer.model):
+            logger.warning("warning: an earlier release has created this session, so it has only the language model")
+        if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):
+            _saving.stop_at(data.end_token, trainer.model, base.tokenizer)
+        _saving.prepare_exports(trainer.model, base, script_folder(peer._member.node))
         if not arguments.join:
             print(f"invitation: {peer.invitation}", flush=True)
-        for batch in peer.batches(data.training, collate_fn=_batch):
-            optimizer.param_groups[0]["lr"] = peak * _rate(peer.progress)
-            peer.step(steps.take(batch, [optimizer], clip=1.0))
+        trainer.train(peer)
     if not peer.is_complete:
         print("the session has stopped on this peer; the same command resumes")
         return
-    _validate(model, steps, data.validation, "after")
-    (model.merge_and_unload() if rank else model).save_pretrained(out)
-    tokenizer.save_pretrained(out)
-    print(f"the session is complete with digest {peer.digest}, and its model is in {out}")
+    trainer.validate("after")
+    _saving.save(trainer.model, base, out, arguments.adapters)
+    result = "adapter" if arguments.adapters else "model"
+    print(f"the session is complete with digest {peer.digest}, and its {result} is in {out}")

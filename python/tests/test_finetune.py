@@ -1,44 +1,159 @@
 """Models that the built-in engines lack are fine-tuned with the commands that their refusal prints."""
 
 import json
+import multiprocessing
+import os
 import shlex
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 import torch
-from helpers import python
-from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer
+from families import END, EOS, FAMILIES, save_base
+from helpers import command, contributions
+from peft import AutoPeftModel, LoraConfig, PeftModel, get_peft_model
+from safetensors.torch import load_file
+from transformers import AutoModelForCausalLM, AutoProcessor, AutoTokenizer, T5Config
 
-SIZES = dict(vocab_size=257, hidden_size=32, intermediate_size=64, num_hidden_layers=2, max_position_embeddings=64)
-HEADS = dict(num_attention_heads=2, num_key_value_heads=1, head_dim=16, bos_token_id=256, eos_token_id=256)
-EXPERTS = dict(num_experts=4, num_experts_per_tok=2, moe_intermediate_size=16)
-# LoRA freezes the output layer. With the default of 0.02 its logits stay below 0.7, and training stalls in some runs.
-LARGE_WEIGHTS = dict(initializer_range=0.2)
+import driftless
+from driftless.__main__ import main
+
+BASE = Path("a model")
+CHATS = [[{"role": "user", "content": f"{n}?"}, {"role": "assistant", "content": "yes"}] for n in range(200)]
+CARRIED = ["LICENSE", "tokenizer.model", "additional_chat_templates/rag.jinja"]
+UNRELATED = ["README.md", "consolidated.safetensors", "pytorch_model.bin", "patients.json", "LICENSE_KEY.txt", ".env"]
+QUICK = [("qwen3_5", "--lora"), ("mistral3", "")]
+ALL = [(kind, "--lora") for kind in FAMILIES] + [(kind, "") for kind in ("mistral3", "qwen3_moe", "gemma4")]
+
+
+@pytest.fixture(autouse=True)
+def in_folder_with_chats(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("chats.jsonl").write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in CHATS))
+
+
+def run_into(pipe, words):
+    os.dup2(pipe.fileno(), sys.stdout.fileno())
+    sys.exit(main(words))
+
+
+def lines_of(*words):
+    """Runs `python -m driftless` in a process that has already imported the libraries, and yields its output."""
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload(["peft"])
+    reader, writer = context.Pipe(duplex=False)
+    with writer:
+        context.Process(target=run_into, args=(writer, list(map(str, words))), daemon=True).start()
+    with reader, open(reader.fileno(), closefd=False) as lines:
+        yield from lines
+
+
+def alone(folder, flags):
+    words = f"finetune --name t --data chats.jsonl --epochs 1 --batch 60 {flags}".split()
+    return main([*words, "--from", str(BASE), "--dir", str(folder)])
+
+
+def weights(folder, name="model"):
+    return load_file(Path(folder, f"{name}.safetensors"))
+
+
+def check_companions(folder):
+    assert [Path(folder, name).read_text() for name in CARRIED] == CARRIED
+    assert not [name for name in [*UNRELATED, "NOTICE"] if Path(folder, name).exists()]
+    assert json.loads(Path(folder, "generation_config.json").read_text())["eos_token_id"] == [END, EOS]
+    assert not [path for path in Path(folder).glob("*.json") if os.getcwd() in path.read_text()]
+    if (BASE / "preprocessor_config.json").exists():
+        ours, theirs = (AutoProcessor.from_pretrained(one) for one in (folder, BASE))
+        assert (type(ours), ours.image_processor.to_dict()) == (type(theirs), theirs.image_processor.to_dict())
 
 
 @pytest.mark.parametrize(
-    ("kind", "settings", "flags"),
-    [("gemma3_text", LARGE_WEIGHTS, ["--lora"]), pytest.param("qwen3_moe", EXPERTS, [], marks=pytest.mark.long)],
+    ("kind", "flags"), [pytest.param(*one, marks=[] if one in QUICK else pytest.mark.long) for one in ALL]
 )
-def test_two_peers_fine_tune_with_the_printed_commands(kind, settings, flags, folders, pretrained, tmp_path):
-    model, data = tmp_path / "a model", tmp_path / "chats.jsonl"
-    AutoModelForCausalLM.from_config(AutoConfig.for_model(kind, **SIZES, **HEADS, **settings)).save_pretrained(model)
-    tokenizer = AutoTokenizer.from_pretrained(pretrained)
-    tokenizer.save_pretrained(model)
-    chats = [[{"role": "user", "content": f"{n}?"}, {"role": "assistant", "content": "yes"}] for n in range(200)]
-    data.write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in chats))
-    new = ["driftless", "--dir", folders[0], "new", "t", "--from", model, "--data", data, "--learning-rate=0.01"]
-    quantized = subprocess.run([*new, "--lora", "--base-bits=4"], capture_output=True, text=True)
-    refused = subprocess.run([*new, *flags], capture_output=True, text=True)
-    assert "have no --base-bits" in quantized.stderr and "have no" not in refused.stderr
-    create, join = (shlex.split(line)[1:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
+def test_two_peers_fine_tune_a_whole_model_with_the_printed_commands(kind, flags, folders):
+    loader = save_base(kind, BASE)
+    for name in CARRIED + UNRELATED:
+        (BASE / name).parent.mkdir(exist_ok=True)
+        (BASE / name).write_text(name)
+    (BASE / "NOTICE").symlink_to("patients.json")
+    new = ["driftless", "--dir", folders[0], "new", "t", "--from", BASE, "--data", "chats.jsonl"]
+    refused = subprocess.run([*new, "--learning-rate=0.01", *flags.split()], capture_output=True, text=True)
+    create, join = (shlex.split(line)[3:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
 
-    creator = python(*create, "--start-with", 2, cwd=tmp_path)
-    invitation = next(line for line in creator.stdout if line.startswith("invitation: ")).split()[1]
-    joiner = python(*(invitation if word == "INVITATION" else word for word in join), "--dir", folders[1], cwd=tmp_path)
-    assert [peer.communicate()[0].count("the session is complete") for peer in (joiner, creator)] == [1, 1]
+    creator = lines_of(*create, "--start-with", 2)
+    join[join.index("INVITATION")] = next(line for line in creator if line.startswith("invitation: ")).split()[1]
+    joiner = lines_of(*join, "--dir", folders[1], "--out", "theirs", *["--adapters"] * bool(flags))
+    for peer in (joiner, creator):
+        assert "the session is complete" in "".join(peer)
 
-    ours, theirs = (AutoModelForCausalLM.from_pretrained(tmp_path / out) for out in ("t-model", "finetuned-model"))
-    torch.testing.assert_close(ours.state_dict(), theirs.state_dict(), rtol=0, atol=0)
-    prompt = tokenizer.apply_chat_template(chats[0][:1], add_generation_prompt=True, return_tensors="pt")["input_ids"]
-    assert tokenizer.decode(ours.generate(prompt, max_new_tokens=4)[0, prompt.shape[1] :]) == "yes<|end|>"
+    before, after, model = weights(BASE), weights("t-model"), loader.from_pretrained("t-model")
+    assert model.config.architectures == json.loads((BASE / "config.json").read_text())["architectures"]
+    assert {name: one.shape for name, one in after.items()} == {name: one.shape for name, one in before.items()}
+    assert all(torch.equal(after[name], before[name]) for name in before if "vis" in name or "mtp" in name)
+    tokenizer = AutoTokenizer.from_pretrained("t-model")
+    prompt = tokenizer.apply_chat_template(CHATS[0][:1], add_generation_prompt=True, return_tensors="pt")["input_ids"]
+    assert tokenizer.decode(model.generate(prompt, max_new_tokens=8)[0, prompt.shape[1] :]) == "yes<end>"
+
+    # The second export replaces the first.
+    for folder in folders[:2]:
+        command(folder, "export", "--out", "exported", *["--adapters", BASE] * bool(flags))
+    for folder in ("t-model", "theirs", "exported"):
+        check_companions(folder)
+    if flags:
+        others = [PeftModel.from_pretrained(loader.from_pretrained(BASE), "theirs")]
+        others.append(
+            AutoPeftModel.from_pretrained("exported") if FAMILIES[kind][1] else loader.from_pretrained("exported")
+        )
+        torch.testing.assert_close(*(weights(one, "adapter_model") for one in ("theirs", "exported")), rtol=0, atol=0)
+    else:
+        others = [] if FAMILIES[kind][1] else [loader.from_pretrained("exported")]
+        torch.testing.assert_close(weights("theirs"), after, rtol=0, atol=0)
+    for other in others:
+        torch.testing.assert_close(other(input_ids=prompt).logits, model(input_ids=prompt).logits, rtol=0, atol=1e-3)
+
+
+def test_a_session_of_an_earlier_release_resumes_with_its_tensors(folders, caplog):
+    save_base("qwen3_5", BASE)
+    config = LoraConfig(r=4, lora_alpha=8, target_modules="all-linear")
+    model = get_peft_model(AutoModelForCausalLM.from_pretrained(BASE), config)
+    optimizer = torch.optim.AdamW(one for one in model.parameters() if one.requires_grad)
+    driftless.create("t", model, optimizer, dataset_size=180, batch_size=60, epochs=1, dir=folders[0]).close()
+    assert alone(folders[0], "--lora 4") == 0
+    assert contributions(folders[0]) and "only the language model" in caplog.text
+    assert AutoModelForCausalLM.from_pretrained("t-model").config.model_type == "qwen3_5_text"
+    assert not Path("t-model/preprocessor_config.json").exists()
+
+
+# The error is at most half of the widest gap between two levels.
+@pytest.mark.parametrize(("bits", "error"), [(4, 0.152), pytest.param(8, 1 / 253, marks=pytest.mark.long)])
+def test_a_quantized_base_is_merged_and_replaces_an_earlier_result(bits, error, folders):
+    save_base("granite", BASE)
+    Path("out").mkdir()
+    stale, kept = ["adapter_config.json", "model-00001-of-00002.safetensors", "tokenizer.model"], ["notes.txt"]
+    for name in stale + kept:
+        Path("out", name).touch()
+    assert alone(folders[0], f"--lora --base-bits {bits} --learning-rate 1e-12 --out out") == 0
+    assert [name for name in stale + kept if Path("out", name).exists()] == kept
+    Path("out/notes.txt").unlink()
+    export = subprocess.run(["driftless", "export", "--dir", folders[0], "--out=out"], capture_output=True, text=True)
+    assert "would damage the complete model" in export.stderr
+    before, after = (weights(one)["model.layers.0.mlp.up_proj.weight"].view(-1, 64) for one in (BASE, "out"))
+    assert error / 2 < ((after - before).abs() / before.abs().amax(1, keepdim=True)).max() <= error
+
+
+def test_what_cannot_work_is_refused_before_the_weights_are_read(folders, capsys):
+    def refusal(flags):
+        assert alone(folders[0], flags) == 1
+        return capsys.readouterr().err
+
+    save_base("granite", BASE)
+    (BASE / "model.safetensors").unlink()
+    assert "need --lora" in refusal("--adapters")
+    assert "cannot write to" in refusal("--out chats.jsonl/model")
+    config = json.loads((BASE / "config.json").read_text())
+    (BASE / "config.json").write_text(json.dumps(config | {"intermediate_size": 10**7}))
+    command(folders[0], "set", "--memory", "2GB")
+    assert "raise `driftless set --memory`" in refusal("--device cpu")
+    T5Config().save_pretrained(BASE)
+    assert "DriftlessCallback" in refusal("")

@@ -1,0 +1,145 @@
+"""Saves the result of `finetune`, and what `driftless export` needs to do the same."""
+
+import copy
+import os
+import re
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import torch
+from peft import PeftModel, get_peft_model_state_dict
+from safetensors import SafetensorError, safe_open
+
+from driftless import _companions
+from driftless._adapters import merged
+from driftless._companions import LICENCES, OF_PROCESSOR, OF_TOKENIZER
+from driftless._errors import DriftlessError, logger
+from driftless._pretrained import Pretrained, stop_tokens
+
+_INDEX = "model.safetensors.index.json"
+_WEIGHTS = ["model.safetensors", "model-*-of-*.safetensors", _INDEX, "adapter_config.json", "adapter_model.safetensors"]
+
+
+def check_folder(out: Path, is_adapter: bool) -> None:
+    """Fails before the training if its result could not be saved there."""
+    nearest = next(one for one in (out, *out.absolute().parents) if one.exists())
+    if not nearest.is_dir() or not os.access(nearest, os.W_OK):
+        raise DriftlessError(f"cannot write to {out}; name another folder with --out")
+    if is_adapter and (out / "config.json").exists():
+        raise DriftlessError(f"{out} has a model, to which transformers would apply the adapter; choose another --out")
+
+
+def stop_at(token: int, model: Any, tokenizer: Any) -> None:
+    """Makes generation stop at `token` too. The configuration keeps its EOS, with which some models compute."""
+    stops = list(dict.fromkeys([token, *stop_tokens(model)]))
+    model.generation_config.eos_token_id = stops if stops[1:] else token
+    model.generation_config._from_model_config = False
+    # A template that refers to the tokenizer's EOS must keep rendering the same text.
+    if "eos_token" not in str(tokenizer.chat_template):
+        tokenizer.eos_token = tokenizer.convert_ids_to_tokens(token)
+
+
+def prepare_exports(model: Any, base: Pretrained, folder: Path) -> None:
+    """Writes the files that `node/src/cli/commands/export/finetuned.rs` reads to the session's `folder`."""
+    with tempfile.TemporaryDirectory(dir=folder) as scratch:
+        staging = Path(scratch, "companions")
+        _write_companions(model, base, staging)
+        if isinstance(model, PeftModel):
+            ours = {one.data_ptr(): name for name, one in model.named_parameters() if one.requires_grad}
+            tensors = get_peft_model_state_dict(model, save_embedding_layers=False)
+            _companions.write(
+                folder / "adapter_names.json", {key: ours[one.data_ptr()] for key, one in tensors.items()}
+            )
+            config = copy.copy(model.active_peft_config)
+            config.inference_mode, config.revision = True, None
+            config.auto_mapping = {
+                "base_model_class": type(model.model).__name__,
+                "parent_library": model.model.__module__,
+            }
+            config.save_pretrained(str(folder))
+        elif all(one.requires_grad for one in model.parameters()):
+            # Otherwise an export may lack the frozen tensors, which transformers would replace by random ones.
+            model.config.save_pretrained(staging)
+            fields = _companions.read(staging / "config.json")
+            # `export` overwrites no model that has this field.
+            fields.pop("transformers_version", None)
+            _companions.write(staging / "config.json", fields)
+        _companions.remove_local_paths(staging)
+        shutil.rmtree(folder / staging.name, ignore_errors=True)
+        staging.rename(folder / staging.name)
+
+
+def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
+    """Writes the adapter or the complete model. An earlier one in `out` stays until all files are written."""
+    try:
+        out.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=out, prefix=".") as scratch:
+            staging = Path(scratch)
+            if is_adapter:
+                model.save_pretrained(scratch, save_embedding_layers=False)
+                # PEFT's model card is an empty form.
+                (staging / "README.md").unlink(missing_ok=True)
+            else:
+                model = merged(model) if isinstance(model, PeftModel) else model
+                _write_model(model, base, staging)
+            _write_companions(model, base, staging)
+            _companions.remove_local_paths(staging)
+            _replace(out, staging)
+    except (OSError, SafetensorError) as error:
+        raise DriftlessError(f"cannot save to {out}: {error}. The same command saves it, with any --out") from error
+
+
+def _write_model(model: Any, base: Pretrained, folder: Path) -> None:
+    # save_pretrained refuses generation settings that loading accepts, such as a temperature without sampling.
+    settings, model.generation_config = model.generation_config, type(model.generation_config)()
+    model.save_pretrained(folder, state_dict=_unloaded_tensors(model, base) | model.state_dict())
+    model.generation_config = settings
+
+
+def _unloaded_tensors(model: Any, base: Pretrained) -> dict[str, torch.Tensor]:
+    """The base's tensors that transformers skips and other programs need, as for multi-token prediction."""
+    patterns, tensors = model._keys_to_ignore_on_load_unexpected, {}
+    if not patterns or not base.is_whole(model) or hasattr(base.config, "quantization_config"):
+        return {}
+    files = {path.name for path in base.folder.glob("model.safetensors")}
+    if not files and (base.folder / _INDEX).exists():
+        files = set(_companions.read(base.folder / _INDEX)["weight_map"].values())
+    loaded = list(model.state_dict())
+    for name in files:
+        with safe_open(base.folder / name, framework="pt") as file:
+            keys = file.keys()
+            # Patterns may be loose enough to match loaded tensors too, whose names may have gained a prefix.
+            skipped = [key for key in keys if any(re.search(pattern, key) for pattern in patterns)]
+            tensors |= {key: file.get_tensor(key) for key in skipped if not any(one.endswith(key) for one in loaded)}
+    return tensors
+
+
+def _write_companions(model: Any, base: Pretrained, folder: Path) -> None:
+    tokenizer = base.tokenizer
+    patterns = [*OF_TOKENIZER, *tokenizer.vocab_files_names.values(), *LICENCES]
+    _companions.copy(base.folder, folder, patterns + OF_PROCESSOR * base.is_whole(model))
+    tokenizer.save_pretrained(folder)
+    if (special := folder / "special_tokens_map.json").exists() and tokenizer.eos_token:
+        fields = _companions.read(special)
+        eos = fields.get("eos_token", tokenizer.eos_token)
+        if (eos["content"] if isinstance(eos, dict) else eos) != tokenizer.eos_token:
+            _companions.write(special, fields | {"eos_token": tokenizer.eos_token})
+    model.generation_config.to_json_file(folder / "generation_config.json")
+
+
+def _replace(out: Path, staging: Path) -> None:
+    """Moves the new files into place, and removes those of an earlier model that could be mistaken for this one's."""
+    has_model = any(any(out.glob(pattern)) for pattern in _WEIGHTS)
+    stale = {one for pattern in (*_WEIGHTS, *OF_TOKENIZER, *OF_PROCESSOR) for one in out.glob(pattern) if has_model}
+    for path in [one for one in staging.rglob("*") if one.is_file()]:
+        target = out / path.relative_to(staging)
+        stale.discard(target)
+        if path.name not in LICENCES or not target.exists():
+            target.parent.mkdir(exist_ok=True)
+            path.replace(target)
+        elif target.read_bytes() != path.read_bytes():
+            logger.warning("%s is kept, but differs from the base model's", target)
+    for path in stale:
+        path.unlink()
