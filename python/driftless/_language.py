@@ -1,6 +1,8 @@
 """Trains a built-in language model with transformers, taking the same steps as the built-in engine."""
 
 import contextlib
+import math
+import os
 from dataclasses import replace
 from typing import Any
 
@@ -11,8 +13,11 @@ from torch import nn
 from transformers import AutoConfig, AutoModelForCausalLM
 
 from driftless._base import load_base
+from driftless._device import has_bfloat16
 from driftless._errors import DriftlessError
 from driftless._member import Member
+from driftless._memory import Budget
+from driftless._muon import Muon
 from driftless._parameters import Parameters
 from driftless._steps import IGNORED, Sequences, Settings, Steps, adamw
 
@@ -27,14 +32,8 @@ def train(member: Member, given: Settings) -> None:
     if settings is None:
         raise DriftlessError("this session trains a script's own model; join it with `driftless.join` in that script")
     torch.set_num_threads(min(torch.get_num_threads(), description["threads"]))
-    model, trained = _model(settings, [tensor["name"] for tensor in description["tensors"]], given.device)
-    optimizers = _optimizers(settings, trained, given.device)
-    steps = Steps(model, replace(given, gpu_share=description["gpu_share"]))
-    if steps.is_compiled:
-        # The session would take the compiler's time for that of a step.
-        tokens = torch.zeros(settings["context"], dtype=torch.long)
-        steps.gradient([(tokens, tokens)] * min(2, description["batch"]), optimizers)
-    member.adopt(Parameters(model, trained, {}), optimizers)
+    parameters, optimizers, steps = _prepare(description, replace(given, gpu_share=description["gpu_share"]))
+    member.adopt(parameters, optimizers)
     member.begin(rows=0, lookahead=0, obeys_limits=True)
     while (order := member.next_order()) is not None:
         batches = order["tokens"].view(len(order["learning_rates"]), -1, settings["context"] + 1)
@@ -46,12 +45,31 @@ def train(member: Member, given: Settings) -> None:
         member.finish_order(losses)
 
 
+def _prepare(description: dict[str, Any], given: Settings) -> tuple[Parameters, list[torch.optim.Optimizer], Steps]:
+    """Builds the session's model and its optimizers within the memory budget."""
+    settings, budget = description["language"], Budget(given.device, description.get("memory"))
+    weights = sum(4 * math.prod(tensor["shape"]) for tensor in description["tensors"])
+    base = os.path.getsize(settings["lora"]["base"]) if settings["lora"] else 0
+    # The trained weights are built on the host, and each will have a gradient.
+    budget.require(budget.held() + base + 2 * weights, on_host=weights)
+    model, trained = _model(settings, [tensor["name"] for tensor in description["tensors"]], given.device)
+    optimizers, steps = _optimizers(settings, trained, given), Steps(model, given)
+    steps.fit(budget, optimizers, settings["context"], description["batch"])
+    if steps.is_compiled:
+        # The session would take the compiler's time for that of a step.
+        tokens = torch.zeros(settings["context"], dtype=torch.long)
+        steps.gradient([(tokens, tokens)] * min(2, description["batch"]), optimizers)
+    return Parameters(model, trained, {}), optimizers, steps
+
+
 def _model(settings: dict[str, Any], names: list[str], device: torch.device) -> tuple[Any, dict[str, torch.Tensor]]:
     """The model, and its trained tensors under the session's names."""
     config, lora = AutoConfig.for_model(**settings["config"]), settings["lora"]
+    if is_gpt2 := config.model_type == "gpt2":
+        # The same function as "gelu_new", in one kernel.
+        config.activation_function = "gelu_pytorch_tanh"
     with init_empty_weights(include_buffers=False) if lora else contextlib.nullcontext():
         model = AutoModelForCausalLM.from_config(config).float()
-    is_gpt2 = config.model_type == "gpt2"
     prefix = "transformer." if is_gpt2 else ""
     rows: dict[str, torch.Tensor] = {}
     if lora:
@@ -86,7 +104,7 @@ def _add_token_rows(model: Any, tokens: torch.Tensor, has_own_head: bool) -> dic
 
 
 def _optimizers(
-    settings: dict[str, Any], trained: dict[str, torch.Tensor], device: torch.device
+    settings: dict[str, Any], trained: dict[str, torch.Tensor], given: Settings
 ) -> list[torch.optim.Optimizer]:
     """Weight decay applies to matrices only. Muon takes those of the blocks, unless adapters are trained."""
     muon, decay = None if settings["lora"] else settings["muon"], settings["weight_decay"]
@@ -97,15 +115,14 @@ def _optimizers(
         {"params": [one for name, one in trained.items() if name not in matrices], "weight_decay": 0.0, "scale": 1},
     ]
     if settings["sgd"]:
-        return [torch.optim.SGD(groups)]
-    others = adamw(groups, device, betas=tuple(settings["betas"]), eps=settings["epsilon"])
+        return [torch.optim.SGD(groups, foreach=False)]
+    others = adamw(groups, given.device, betas=tuple(settings["betas"]), eps=settings["epsilon"])
     if muon is None:
         return [others]
-    if not hasattr(torch.optim, "Muon"):
-        raise DriftlessError("this session trains with Muon, which needs PyTorch 2.9 or later")
     group = {"params": [one for name, one in matrices.items() if name in in_blocks], "scale": muon["rate"]}
-    options = {"weight_decay": decay, "momentum": muon["momentum"], "adjust_lr_fn": "match_rms_adamw"}
-    return [others, torch.optim.Muon([group], **options)]
+    dtype = torch.bfloat16 if given.precision != "float32" and has_bfloat16(given.device) else torch.float32
+    fused_qkv = [one for name, one in matrices.items() if name.endswith("c_attn.weight")]
+    return [others, Muon([group], decay, muon["momentum"], dtype, fused_qkv)]
 
 
 def _sequences(rows: torch.Tensor) -> Sequences:

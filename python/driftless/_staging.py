@@ -10,6 +10,7 @@ from driftless._parameters import Parameters, write
 # The most values in the buffer. For plain tensors, 1 MiB stays in the cache, and the node sends the next part
 # meanwhile. With a GPU or with shards, each part has a cost.
 _CACHED, _LARGE = 1 << 18, 1 << 24
+MAX_BUFFER_BYTES = 4 * _LARGE
 
 
 def _is_plain(tensor: torch.Tensor) -> bool:

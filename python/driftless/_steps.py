@@ -1,6 +1,8 @@
 """The optimizer steps of a language model, as fast as its device allows and in as many passes as its memory needs."""
 
+import contextlib
 import importlib.util
+import math
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -11,11 +13,17 @@ from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 from transformers.modeling_layers import GradientCheckpointingLayer
 
-from driftless._errors import DriftlessError, logger
+from driftless._device import fastest_precision
+from driftless._errors import logger
+from driftless._memory import Budget, is_out_of_memory, out_of_memory, size_text
+from driftless._pass_size import Trials
+from driftless._staging import MAX_BUFFER_BYTES
 
 IGNORED = -100
 # The inputs and the targets of each sequence.
 Sequences = list[tuple[torch.Tensor, torch.Tensor]]
+# For each parameter: the tensors of its size in an optimizer's state, and the temporary ones while it is updated.
+_OPTIMIZER_TENSORS = {"AdamW": (2, 3), "Muon": (1, 6), "SGD": (0, 2)}
 
 
 @dataclass(frozen=True)
@@ -30,16 +38,9 @@ class Settings:
     gpu_share: float = 1.0
 
 
-def fastest_precision(device: torch.device) -> torch.dtype:
-    """The narrowest type in which the device multiplies natively. An emulated one would be slower than float32."""
-    if device.type == "cuda" and not torch.cuda.is_bf16_supported(including_emulation=False):
-        return torch.float16 if torch.cuda.get_device_capability(device) >= (7, 0) else torch.float32
-    return {"cuda": torch.bfloat16, "mps": torch.float16}.get(device.type, torch.float32)
-
-
 def adamw(groups: Any, device: torch.device, **settings: Any) -> torch.optim.Optimizer:
-    """With the fused kernel, where there is one."""
-    return torch.optim.AdamW(groups, fused=device.type in ("cpu", "cuda", "mps", "xpu") or None, **settings)
+    """With the fused kernel where there is one, and otherwise one tensor at a time, which needs little memory."""
+    return torch.optim.AdamW(groups, fused=device.type in ("cpu", "cuda", "mps", "xpu"), **settings)
 
 
 class Steps:
@@ -60,6 +61,40 @@ class Steps:
             for block in self._blocks:
                 block.compile(dynamic=True)
 
+    def fit(self, budget: Budget, optimizers: Sequence[torch.optim.Optimizer], length: int, batch: int) -> None:
+        """Sizes the passes for `batch` sequences of up to `length` tokens, and prints the memory that they need.
+
+        Call it before the optimizers have a state. It fails if not even one sequence fits.
+        """
+        trained, (state, scratch) = _trained(optimizers), _optimizer_bytes(optimizers)
+        gradients = sum(tensor.nbytes for tensor in trained)
+        # A checkpoint is written from a copy of the state while training goes on.
+        on_host = state + min(gradients, MAX_BUFFER_BYTES)
+        budget.require(budget.held(on_host) + gradients + state + scratch, on_host)
+        if budget.target == math.inf:
+            return
+        # Every pass but a step's first runs beside the gradients. The shortest one loads kernels and mapped weights.
+        for tensor in trained:
+            tensor.grad = torch.zeros_like(tensor)
+        self._try_pass(1, min(2, length))
+        fixed, trials = budget.held(on_host) + state, Trials(self._try_pass, self._device, length)
+        room = budget.target - fixed
+        if (peak := trials.one_sequence(room)) > room:
+            self._start_recomputing()
+            peak = trials.one_sequence(budget.ceiling - fixed)
+        budget.require(fixed + max(peak, scratch), on_host)
+        tokens, peak = trials.largest(peak, min(self._tokens, batch * length), room)
+        self._tokens, needed = min(self._tokens, tokens), fixed + max(peak, scratch)
+        budget.cap(budget.target if needed <= budget.target else budget.ceiling, on_host)
+        passes = f"passes of {tokens} tokens" + " and recomputed activations" * self._recomputes
+        print(f"PyTorch needs up to {size_text(needed)} of memory on {self._device}, with {passes}", flush=True)
+
+    def _try_pass(self, count: int, length: int) -> None:
+        tokens = torch.zeros(length, dtype=torch.long)
+        # The tensors of compiled blocks cannot be counted, and are fewer.
+        with torch.compiler.set_stance("force_eager") if self.is_compiled else contextlib.nullcontext():
+            self._backward([(tokens, tokens)] * count)
+
     def take(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer], clip: float) -> torch.Tensor:
         """Returns the loss, or NaN if no token is learned."""
         loss = self.gradient(sequences, optimizers)
@@ -67,8 +102,7 @@ class Steps:
             return loss
         for optimizer in optimizers:
             self._scaler.unscale_(optimizer)
-        trained = (one for optimizer in optimizers for group in optimizer.param_groups for one in group["params"])
-        norm = nn.utils.clip_grad_norm_(list(trained), clip)
+        norm = nn.utils.clip_grad_norm_(_trained(optimizers), clip)
         # An overflow in float16 skips the step of every optimizer.
         if not self._scaler.is_enabled() or norm.isfinite():
             for optimizer in optimizers:
@@ -85,7 +119,7 @@ class Steps:
             try:
                 return self._backward(sequences)
             except RuntimeError as error:
-                if not isinstance(error, torch.OutOfMemoryError) and "out of memory" not in str(error):
+                if not is_out_of_memory(error):
                     raise
             # The failed pass's tensors are free only once its exception is gone.
             self._save_memory(sequences)
@@ -95,17 +129,23 @@ class Steps:
         if (tokens := min(self._tokens, longest * len(sequences))) > longest:
             self._tokens = max(longest, tokens // 2)
             logger.warning("a batch does not fit into the memory, so a pass now has %d tokens", self._tokens)
-        elif not self._recomputes and self._model.supports_gradient_checkpointing:
-            self._recomputes = True
-            # transformers 5 has renamed it.
-            enable = getattr(self._model, "activation_checkpointing_enable", None)
-            (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
-            for block in self._blocks:
-                # Only a block in training mode recomputes. Its layers keep their mode, and so their dropout.
-                block.training = True
+        elif self._start_recomputing():
             logger.warning("one sequence does not fit into the memory, so activations are now recomputed")
         else:
-            raise DriftlessError(f"one sequence of {longest} tokens does not fit into the memory of {self._device}")
+            raise out_of_memory(f"one sequence of {longest} tokens does not fit into the memory of {self._device}")
+
+    def _start_recomputing(self) -> bool:
+        """Turns activation checkpointing on. Returns False if it was on already, or if the model lacks it."""
+        if self._recomputes or not self._model.supports_gradient_checkpointing:
+            return False
+        self._recomputes = True
+        # transformers 5 has renamed it.
+        enable = getattr(self._model, "activation_checkpointing_enable", None)
+        (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
+        for block in self._blocks:
+            # Only a block in training mode recomputes. Its layers keep their mode, and so their dropout.
+            block.training = True
+        return True
 
     def logits(self, inputs: torch.Tensor) -> torch.Tensor:
         with torch.autocast(self._device.type, self._precision, enabled=self._precision != torch.float32):
@@ -124,6 +164,21 @@ class Steps:
                 torch.accelerator.synchronize(self._device)
                 time.sleep((time.monotonic() - begun) * (1 / self._share - 1))
         return total / learned
+
+
+def _trained(optimizers: Sequence[torch.optim.Optimizer]) -> list[torch.Tensor]:
+    return [one for optimizer in optimizers for group in optimizer.param_groups for one in group["params"]]
+
+
+def _optimizer_bytes(optimizers: Sequence[torch.optim.Optimizer]) -> tuple[int, int]:
+    """The size of their state, and of the temporary tensors of a step."""
+    state = scratch = 0
+    for optimizer in optimizers:
+        moments, copies = _OPTIMIZER_TENSORS[type(optimizer).__name__]
+        sizes = [tensor.nbytes for tensor in _trained([optimizer])]
+        state += moments * sum(sizes)
+        scratch = max(scratch, 0 if optimizer.defaults.get("fused") else copies * max(sizes, default=0))
+    return state, scratch
 
 
 def _passes(sequences: Sequences, tokens: int) -> Iterator[tuple[torch.Tensor, ...]]:

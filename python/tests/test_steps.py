@@ -1,12 +1,16 @@
 """The PyTorch engine's passes: precision, memory and the frozen base."""
 
+import copy
+
 import pytest
 import torch
 from transformers import AutoModelForCausalLM
 
-from driftless import DriftlessError
+from driftless import DriftlessError, _memory
 from driftless._base import _LEVELS, FrozenLinear
-from driftless._steps import Settings, Steps, fastest_precision
+from driftless._device import fastest_precision, has_bfloat16
+from driftless._muon import Muon
+from driftless._steps import Settings, Steps
 
 CPU = torch.device("cpu")
 TOKENS = torch.randint(257, (8, 17), generator=torch.Generator().manual_seed(0))
@@ -46,6 +50,48 @@ def test_a_batch_that_does_not_fit_takes_the_same_step(pretrained, expected, cap
 def test_a_sequence_that_cannot_fit_is_an_error(pretrained):
     with pytest.raises(DriftlessError, match="one sequence of 16 tokens does not fit"):
         step_of(pretrained, with_memory_for(15, 15))
+
+
+@pytest.mark.parametrize(("free", "passes"), [(10**9, "of 128 tokens\n"), (0, "of 16 tokens and recomputed")])
+def test_too_little_free_memory_gives_a_warning_and_the_same_step(pretrained, expected, capsys, caplog, free, passes):
+    model = AutoModelForCausalLM.from_pretrained(pretrained)
+    steps, optimizers = Steps(model, Settings(CPU, 4096)), [torch.optim.SGD(model.parameters())]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_memory, "_resident", lambda: 0)
+        steps.fit(_memory.Budget(CPU, {"limit": None, "free": free}), optimizers, length=16, batch=8)
+    assert passes in capsys.readouterr().out and caplog.text.count("may swap") == (free == 0)
+    steps.gradient(SEQUENCES, optimizers)
+    gradient = torch.cat([one.grad.flatten() for one in model.parameters()])
+    torch.testing.assert_close(-gradient, expected, atol=1e-6, rtol=1e-4)
+
+
+@pytest.mark.parametrize("allocate", [torch.empty, bytearray])
+def test_a_failed_allocation_is_explained(allocate):
+    with pytest.raises(DriftlessError, match="out of memory; close other"), _memory.explaining_out_of_memory():
+        allocate(1 << 58)
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+@pytest.mark.parametrize("shape", [(24, 32), (16, 64), (64, 16)])
+def test_muon_continues_from_the_state_of_pytorchs(dtype, shape):
+    ours, theirs = torch.zeros(shape), torch.zeros(shape)
+    reference = torch.optim.Muon([theirs], lr=0.5, adjust_lr_fn="match_rms_adamw")
+    theirs.grad = torch.randn(shape)
+    reference.step()
+    muon = Muon([ours.copy_(theirs)], 0.1, 0.95, dtype, fused_qkv=[])
+    muon.load_state_dict(copy.deepcopy(reference.state_dict()))
+    ours.grad = theirs.grad = torch.randn(shape)
+    muon.step()
+    reference.step()
+    # The reference rounds to bfloat16.
+    assert (ours - theirs).norm() < 0.03 * theirs.norm()
+
+
+@pytest.mark.parametrize("has_it", [False, True])
+def test_avx512_alone_does_not_count_as_bfloat16(monkeypatch, has_it):
+    monkeypatch.setattr(torch.backends.cpu, "get_cpu_capability", lambda: "AVX512")
+    monkeypatch.setattr(torch.cpu, "get_capabilities", lambda: {"avx512_f": True, "avx512_bf16": has_it})
+    assert has_bfloat16(CPU) == has_it
 
 
 @pytest.mark.parametrize(
