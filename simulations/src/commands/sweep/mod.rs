@@ -102,6 +102,8 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
         |error| CommandError::Failed(format!("cannot renumber the runs in {}: {error}", out.display()));
     stored::set_aside(&grid, path, &out).map_err(failed)?;
     points.iter().try_for_each(|point| point.take_back(&out)).map_err(CommandError::Failed)?;
+    // This fails unless the folder is empty.
+    let _ = std::fs::remove_dir(out.join(stored::OTHER_RUNS));
     let runs = match &extra.merge[..] {
         [] => runs::run_missing(points, &grid.axes, threads(arguments.threads)),
         folders => runs::merge(points, folders),

@@ -14,7 +14,7 @@ use crate::scenario::Scenario;
 /// The file in a run's folder that is written last, and so marks the run as complete.
 pub(super) const SETTINGS: &str = "settings.json";
 /// The folder of a sweep's finished runs that have no number at present.
-const OTHER_RUNS: &str = "other-runs";
+pub(super) const OTHER_RUNS: &str = "other-runs";
 
 /// A name for a scenario that does not depend on the order of its fields, or on whether the default seed is written.
 pub(super) fn identity(text: &str) -> Option<String> {
