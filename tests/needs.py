@@ -15,6 +15,8 @@ PYTHON = TARGET / "python/bin"
 SERVERS = {"miniupnpd": "miniupnpd-nftables", "turnserver": "coturn"}
 UNPACKED = TARGET / "servers"
 TOOLS = {"ip": "iproute2", "nft": "nftables", "conntrack": "conntrack"}
+# The software renderer, and the headers and the loader with which stand_in_gpu.c presents it as a real GPU.
+VULKAN = {"/usr/share/vulkan/icd.d/lvp_icd*": "mesa-vulkan-drivers", "/usr/include/vulkan/vulkan.h": "libvulkan-dev"}
 IS_LINUX = sys.platform == "linux"
 IS_CI = os.environ.get("CI", "").lower() not in ("", "0", "false")
 MIN_PYTHON = (3, 11)
@@ -75,9 +77,8 @@ def hosts_problem() -> str:
 
 def missing_packages() -> list[str]:
     """Debian's names for what the tests of the GPU engine and of test hosts need."""
-    has_vulkan = glob.glob("/usr/share/vulkan/icd.d/lvp_icd*") or glob.glob("/dev/dri/renderD*")
     missing = [package for program, package in (TOOLS | SERVERS).items() if not is_usable(program)]
-    return missing if has_vulkan else [*missing, "mesa-vulkan-drivers", "libvulkan1"]
+    return missing + [package for pattern, package in VULKAN.items() if not glob.glob(pattern)]
 
 
 def provide_packages() -> None:

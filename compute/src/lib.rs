@@ -67,10 +67,12 @@ pub use data::{
 };
 pub use ending::{give_up, give_up as cancel_passes};
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
-#[doc(hidden)]
-pub use gpu::allow_cooperative_matrices;
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
+#[doc(hidden)]
+pub use gpu::{DetectedGpu, allow_cooperative_matrices, cooperative_matrices_are_allowed, detect_gpus};
+#[doc(hidden)]
+pub use gpu::{GpuMemory, GpuStage, SharedBudget};
 pub use model::{
     Adapters, CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,
     Rope, RopeScaling, RowShape, Shape, ShapeError, Tensor, TextShape, TrainedShape,

@@ -6,6 +6,9 @@
 
 #[cfg(unix)]
 mod awake;
+#[cfg_attr(unix, path = "crash/unix.rs")]
+#[cfg_attr(windows, path = "crash/windows.rs")]
+pub mod crash;
 pub mod machine;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]

@@ -9,7 +9,7 @@
 //! | `measurements` | short runs of `driftless-measure`: killed processes, slow links, a crowd |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
-//! | `devices` | CPUs and GPUs train one model; GPUs are listed |
+//! | `devices` | CPUs and GPUs train one model; GPUs are listed; a crashing driver costs one start |
 //! | `joining` | a fifth process joins a running session by the invitation alone |
 //! | `bootstrap_nodes` | bootstrap nodes list open sessions and relay; two of three may fail |
 //! | `elected` | a committee grows from its creator and continues without it |

@@ -2,6 +2,7 @@
 
 pub mod hosts;
 pub mod peers;
+pub mod stand_in_gpu;
 
 use std::io::Write;
 

@@ -1,6 +1,7 @@
 //! Lists the GPUs (wgpu's adapters) and chooses one.
 
 use super::GpuError;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
@@ -11,7 +12,7 @@ use std::str::FromStr;
 const BUDGET_PERCENT: u8 = 95;
 
 /// A GPU, as the system describes it. This is unrelated to LoRA [`Adapters`](crate::Adapters).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adapter {
     /// Its number in the list, by which users select it.
     pub number: usize,
@@ -28,6 +29,18 @@ impl fmt::Display for Adapter {
         let Adapter { number, name, backend, software } = self;
         write!(f, "{number}: {name} ({backend}{})", if *software { ", software renderer" } else { "" })
     }
+}
+
+/// A GPU with its driver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DetectedGpu {
+    /// The GPU.
+    pub adapter: Adapter,
+    /// The driver's name and version, as far as the system reports them.
+    pub driver: String,
+    /// Whether it uses the system's memory.
+    pub is_shared: bool,
 }
 
 /// Which GPU to use.
@@ -53,7 +66,13 @@ impl FromStr for AdapterChoice {
 /// All GPUs that support compute shaders, the fastest kind first.
 #[must_use]
 pub fn adapters() -> Vec<Adapter> {
-    enumerate(false).iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect()
+    detect_gpus().into_iter().map(|gpu| gpu.adapter).collect()
+}
+
+/// The GPUs of [`adapters`], with their drivers.
+#[must_use]
+pub fn detect_gpus() -> Vec<DetectedGpu> {
+    enumerate(false).iter().enumerate().map(describe).collect()
 }
 
 impl AdapterChoice {
@@ -64,33 +83,33 @@ impl AdapterChoice {
     pub fn find(&self) -> Result<Adapter, GpuError> {
         Ok(choose(self, false)?.1)
     }
+
+    /// The one of `gpus` that this choice selects. It does not call a driver.
+    ///
+    /// # Errors
+    /// Fails if no GPU matches.
+    #[doc(hidden)]
+    pub fn among<'a>(&self, gpus: &'a [DetectedGpu]) -> Result<&'a DetectedGpu, GpuError> {
+        let best = gpus.first().ok_or(GpuError::NoAdapter)?;
+        let (chosen, wanted) = match self {
+            AdapterChoice::Best => return Ok(best),
+            AdapterChoice::Number(number) => (gpus.get(*number), number.to_string()),
+            AdapterChoice::Named(words) => {
+                let lowercase = words.to_lowercase();
+                (gpus.iter().find(|gpu| gpu.adapter.name.to_lowercase().contains(&lowercase)), words.clone())
+            }
+        };
+        let present = gpus.iter().map(|gpu| gpu.adapter.to_string()).collect::<Vec<_>>().join(", ");
+        chosen.ok_or(GpuError::Unknown { wanted, present })
+    }
 }
 
 /// The adapter that was chosen, with its description.
 pub(super) fn choose(choice: &AdapterChoice, has_budget: bool) -> Result<(wgpu::Adapter, Adapter), GpuError> {
-    let all = enumerate(has_budget);
-    let described: Vec<Adapter> =
-        all.iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect();
-    let place = match choice {
-        AdapterChoice::Best => Some(0),
-        AdapterChoice::Number(number) => Some(*number),
-        AdapterChoice::Named(words) => {
-            let words = words.to_lowercase();
-            described.iter().position(|adapter| adapter.name.to_lowercase().contains(&words))
-        }
-    };
-    if described.is_empty() {
-        return Err(GpuError::NoAdapter);
-    }
-    let chosen = place.and_then(|place| all.into_iter().zip(described.clone()).nth(place));
-    chosen.ok_or_else(|| GpuError::Unknown {
-        wanted: match choice {
-            AdapterChoice::Named(words) => words.clone(),
-            AdapterChoice::Number(number) => number.to_string(),
-            AdapterChoice::Best => String::new(),
-        },
-        present: described.iter().map(Adapter::to_string).collect::<Vec<_>>().join(", "),
-    })
+    let mut all = enumerate(has_budget);
+    let described: Vec<DetectedGpu> = all.iter().enumerate().map(describe).collect();
+    let chosen = choice.among(&described)?.adapter.clone();
+    Ok((all.swap_remove(chosen.number), chosen))
 }
 
 fn enumerate(has_budget: bool) -> Vec<wgpu::Adapter> {
@@ -98,6 +117,8 @@ fn enumerate(has_budget: bool) -> Vec<wgpu::Adapter> {
     let backends = wgpu::Backends::VULKAN | wgpu::Backends::METAL | wgpu::Backends::DX12;
     // WSL's Vulkan driver is not certified as conformant. Like any other, it has to pass the self-test.
     let mut flags = wgpu::InstanceFlags::default();
+    // Nothing is dispatched indirectly, and every device would compile two kernels to check that.
+    flags.remove(wgpu::InstanceFlags::VALIDATION_INDIRECT_CALL);
     flags.set(wgpu::InstanceFlags::ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER, Path::new("/dev/dxg").exists());
     let descriptor = wgpu::InstanceDescriptor {
         backends,
@@ -124,13 +145,13 @@ fn rank(kind: wgpu::DeviceType) -> u8 {
     }
 }
 
-fn describe(number: usize, adapter: &wgpu::Adapter) -> Adapter {
+fn describe((number, adapter): (usize, &wgpu::Adapter)) -> DetectedGpu {
     let info = adapter.get_info();
-    Adapter {
-        number,
-        name: info.name,
-        backend: info.backend.to_string(),
-        software: info.device_type == wgpu::DeviceType::Cpu,
+    let software = info.device_type == wgpu::DeviceType::Cpu;
+    DetectedGpu {
+        adapter: Adapter { number, name: info.name, backend: info.backend.to_string(), software },
+        driver: format!("{} {}", info.driver, info.driver_info),
+        is_shared: software || info.device_type == wgpu::DeviceType::IntegratedGpu,
     }
 }
 

@@ -9,14 +9,17 @@ use super::Kernel;
 pub(super) const FEATURES: Features =
     Features::EXPERIMENTAL_COOPERATIVE_MATRIX.union(Features::SHADER_F16).union(Features::SUBGROUP);
 
-static IS_ALLOWED: AtomicBool = AtomicBool::new(true);
+/// They are off by default, because no real GPU has run the kernel, and drivers are reported to crash on similar ones.
+static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
 
 /// Sets whether the GPU engines that this process creates from now on may use cooperative matrices.
 pub fn allow_cooperative_matrices(is_allowed: bool) {
     IS_ALLOWED.store(is_allowed, Ordering::Relaxed);
 }
 
-pub(super) fn is_allowed() -> bool {
+/// Whether new GPU engines may use cooperative matrices.
+#[must_use]
+pub fn is_allowed() -> bool {
     IS_ALLOWED.load(Ordering::Relaxed)
 }
 

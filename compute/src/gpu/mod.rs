@@ -43,18 +43,19 @@ mod token_rows;
 mod transfers;
 mod update;
 
-pub use adapter::{Adapter, AdapterChoice, adapters};
+pub use adapter::{Adapter, AdapterChoice, DetectedGpu, adapters, detect_gpus};
 pub(crate) use array::Array;
-pub use cooperative::allow_cooperative_matrices;
+pub use cooperative::{allow_cooperative_matrices, is_allowed as cooperative_matrices_are_allowed};
 pub(crate) use device::Gpu;
-pub use engine::{GpuEngine, GpuOptions};
+pub use engine::{GpuEngine, GpuMemory, GpuOptions, GpuStage, SharedBudget};
 pub use error::GpuError;
 pub use exchange::Encoding;
 pub(crate) use kernel::{Kernel, View};
 pub use perturbation::Perturbation;
 pub(crate) use submission::Dispatch;
 
-#[cfg(test)]
+// naga has no SPIR-V backend on macOS.
+#[cfg(all(test, not(target_os = "macos")))]
 mod spirv;
 #[cfg(test)]
 mod testing;

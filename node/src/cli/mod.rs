@@ -20,7 +20,7 @@ use std::time::Duration;
 use clap::Parser;
 use tracing_subscriber::EnvFilter;
 
-use crate::engine::memory;
+use crate::engine::{gpu_driver, memory};
 use crate::error::CommandError;
 use crate::terminal::{hints, signals};
 use output::Output;
@@ -61,6 +61,7 @@ pub fn main() -> ExitCode {
     // Exits here with code 2 for invalid usage, and with 0 for `--help`.
     let line = CommandLine::parse();
     start_log(line.verbose);
+    let _protection = gpu_driver::Protection::new(hints::with_dir);
     match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         // The main task stays on this thread: children that `demo` starts die with the thread that
         // started them.

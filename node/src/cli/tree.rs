@@ -29,6 +29,7 @@ use super::commands::{
 use super::{demo, overview};
 use crate::daemon::local_socket::Verb;
 use crate::daemon::settings;
+use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 
@@ -142,6 +143,9 @@ pub(super) enum Command {
     /// The serving process of `bench blobs`.
     #[command(name = "__serve-blobs", hide = true)]
     ServeBlobs(ServeBlobsArguments),
+    /// The process that asks the drivers for their GPUs.
+    #[command(name = gpu_driver::LIST_COMMAND, hide = true)]
+    ListGpus,
 }
 
 /// Runs the subcommand.
@@ -204,5 +208,6 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Man(options) => manuals::man(options, output),
         Command::Peer(options) => peer::run(options, dir()?, output).await,
         Command::ServeBlobs(options) => bench::serve(options).await,
+        Command::ListGpus => gpu_driver::print_list().map_err(|_| CommandError::reported()),
     }
 }

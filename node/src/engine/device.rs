@@ -6,11 +6,19 @@ use std::str::FromStr;
 
 use driftless_compute::huggingface::MappedModel;
 use driftless_compute::{
-    Adapter, AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape,
-    TrainedShape, adapters,
+    AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape, SharedBudget,
+    TrainedShape,
 };
 use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
+
+use super::advice::has_nvidia_device;
+use super::budget::Budget;
+use super::gpu_driver::{self, DriverError};
+use super::preparation;
+
+const NO_VULKAN: &str = "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
+                         NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or use CUDA with `python -m driftless join`";
 
 /// A device as given on the command line: `auto`, `cpu`, `gpu`, or `gpu:` with a GPU's number or part of its
 /// name.
@@ -152,7 +160,7 @@ impl Compute {
     /// # Errors
     /// The device does not exist or cannot train this model.
     pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
-        self.engine_for(shape.into(), options, None)
+        self.engine_for(shape.into(), options, None, Budget::under(None).for_gpu(0))
     }
 
     /// As [`Compute::engine`], for a model that may have trained token rows and a frozen base.
@@ -161,76 +169,58 @@ impl Compute {
         trained: TrainedShape,
         options: EngineOptions,
         base: Option<MappedModel>,
+        budget: SharedBudget,
     ) -> Result<Engine, EngineError> {
         let shape = *trained.shape();
         let on_gpu = |adapter: &AdapterChoice| {
             let share = f32::from(self.gpu_share.0) / 100.0;
             let on =
                 GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
-            GpuEngine::open(trained.clone(), options, &on, base.as_ref(), super::total_memory())
+            preparation::publishing(|report| {
+                GpuEngine::start(&trained, options, &on, base.as_ref(), budget, report)
+            })
         };
-        match &self.device {
-            Device::Cpu => {}
-            Device::Gpu(adapter) => {
-                let engine = on_gpu(adapter)?;
+        let device = self.device_for(&shape);
+        match gpu_driver::open(device, self.dir(), |gpu| on_gpu(&AdapterChoice::Number(gpu.adapter.number))) {
+            Ok(Some(engine)) => {
                 say(&engine);
                 return Ok(engine.into());
             }
-            // Steps of tabular models often take microseconds on the CPU, so a GPU is used only on request.
-            Device::Auto if shape.text().is_none() || !GpuEngine::trains(&shape) => {}
-            Device::Auto => match hardware_gpu().map(|gpu| on_gpu(&AdapterChoice::Number(gpu.number))) {
-                None if Path::new("/dev/nvidiactl").exists() => tracing::warn!(
-                    "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
-                     NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or use CUDA with `python -m driftless join`"
-                ),
-                None => tracing::info!("no GPU was found; training on the CPU"),
-                Some(Err(error)) => tracing::warn!("{error}; training on the CPU instead"),
-                Some(Ok(engine)) => {
-                    say(&engine);
-                    return Ok(engine.into());
-                }
-            },
+            Ok(None) if *device == Device::Cpu => {}
+            Ok(None) if has_nvidia_device() => gpu_driver::warn_of_fallback(NO_VULKAN.into()),
+            Ok(None) => tracing::info!("no GPU was found; training on the CPU"),
+            // The node is stopping, and closes the session in order with any engine.
+            Err(DriverError::Failed(EngineError::Ending)) => {}
+            // Even with `--device gpu`, since a service would otherwise restart without end.
+            Err(DriverError::Crash(reason)) => {
+                gpu_driver::warn_of_fallback(format!("training on the CPU, because {reason}"))
+            }
+            Err(DriverError::Failed(error)) if *device == Device::Auto => {
+                gpu_driver::warn_of_fallback(format!("{error}; training on the CPU instead"));
+            }
+            Err(DriverError::Failed(error)) => return Err(error),
         }
         let mut engine = CpuEngine::new(trained, options)?;
         base.into_iter().for_each(|base| engine.map_base(base.into()));
         Ok(engine.into())
     }
-}
 
-/// What a volunteer should know if PyTorch is probably faster than the built-in engine on this GPU. That is so on NVIDIA's, whose
-/// matrix units it uses in full.
-pub(crate) fn pytorch_advice(gpu: &str) -> Option<String> {
-    ["nvidia", "geforce", "quadro", "tesla"].iter().any(|name| gpu.to_lowercase().contains(name)).then(|| {
-        "PyTorch trains a language model an estimated 2 to 3 times as fast on an NVIDIA GPU. To use it, install the Python package, \
-         run `pip install torch numpy safetensors accelerate peft transformers`, and join with `python -m driftless join INVITATION`"
-            .into()
-    })
-}
-
-/// The name of the first real GPU, or of the maker of one that has no Vulkan driver.
-pub(crate) fn gpu_name() -> Option<String> {
-    hardware_gpu()
-        .map(|gpu| gpu.name)
-        .or_else(|| Path::new("/dev/nvidiactl").exists().then(|| "NVIDIA".into()))
-}
-
-/// The first GPU that is not a software renderer.
-fn hardware_gpu() -> Option<Adapter> {
-    if !may_have_gpu() {
-        return None;
+    /// Steps of tabular models often take microseconds on the CPU, so they use a GPU only on request.
+    pub(super) fn device_for(&self, shape: &Shape) -> &Device {
+        match &self.device {
+            Device::Auto if shape.text().is_none() || !GpuEngine::trains(shape) => &Device::Cpu,
+            device => device,
+        }
     }
-    adapters().into_iter().find(|adapter| !adapter.software)
-}
 
-/// Whether the system has a GPU device file. Without one, probing drivers wastes a second, and some of them
-/// complain about the missing display.
-fn may_have_gpu() -> bool {
-    let devices = ["/dev/dri", "/dev/nvidiactl", "/dev/dxg"];
-    !cfg!(target_os = "linux") || devices.iter().any(|device| Path::new(device).exists())
+    /// The data folder, which holds the tuned tile sizes.
+    fn dir(&self) -> Option<&Path> {
+        self.tiles.as_deref()?.parent()
+    }
 }
 
 fn say(engine: &GpuEngine) {
-    let (_, bytes) = engine.allocated();
+    let bytes = engine.memory().bytes;
     let adapter = engine.adapter();
     tracing::info!("training on {}, using {} MB of GPU memory", adapter.name, bytes.div_ceil(1_000_000));
     tracing::info!("cooperative matrices: {}", engine.cooperative_matrices());
@@ -250,15 +240,6 @@ pub fn cores() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn pytorch_is_advised_for_nvidia_alone() {
-        let names =
-            ["NVIDIA GeForce RTX 3060", "Tesla T4", "AMD Radeon RX 7800 XT (RADV NAVI32)", "Apple M2"];
-        let is_advised =
-            |name| pytorch_advice(name).is_some_and(|advice| advice.contains("python -m driftless join"));
-        assert_eq!(names.map(is_advised), [true, true, false, false]);
-    }
 
     #[test]
     fn devices_and_shares_are_read_back_as_they_are_written() {

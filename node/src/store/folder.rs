@@ -12,6 +12,7 @@
 //! DIR/logs/
 //! DIR/port                  the default listen port
 //! DIR/tiles.json            the autotuned tile sizes of this machine's GPUs
+//! DIR/gpu-in-use.json       there while a GPU is used; a crash renames it to gpu-crash.json
 //! DIR/sessions/<16 hex>/    manifest chain/ pages/ blobs/ checkpoints/ db/ log/
 //! ```
 

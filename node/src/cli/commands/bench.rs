@@ -44,7 +44,7 @@ pub(crate) struct Options {
     /// Store activations in float16 on the GPU.
     #[arg(long)]
     pub gpu_f16: bool,
-    /// Whether the GPU may use its matrix units [default: true].
+    /// Whether the GPU may use its matrix units [default: false, or true with --report].
     #[arg(long, value_name = "true|false")]
     pub cooperative_matrices: Option<bool>,
     /// Write a report on the GPU, with PyTorch's speed if that is installed. The default model is then gpt:small.

@@ -1,15 +1,15 @@
 //! `driftless devices`: lists the available GPUs.
 
-use driftless_compute::adapters;
 use serde_json::json;
 
+use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 
 /// Lists the GPUs, fastest kind first.
 pub(crate) fn run(output: Output) -> Result<(), CommandError> {
-    let gpus = adapters();
-    for gpu in &gpus {
+    let gpus = gpu_driver::list().map_err(CommandError::Failed)?;
+    for gpu in gpus.iter().map(|gpu| &gpu.adapter) {
         let object = json!({
             "event": "device", "number": gpu.number, "name": gpu.name, "backend": gpu.backend,
             "software": gpu.software,

@@ -17,8 +17,9 @@ use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::daemon::{reach, saved};
-use crate::engine::device::{self, Device};
+use crate::engine::device::Device;
 use crate::engine::table::TableSettings;
+use crate::engine::{advice, gpu_driver};
 use crate::error::CommandError;
 use crate::session::node::{NodeError, Reply, private_addresses_note};
 use crate::store::size::folder_size;
@@ -129,7 +130,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             say_contacting(&invitation, output);
             let inspection;
             (inspection, has_replied) = replying::inspect(&mut host, &invitation, options, output).await?;
-            let (manifest, costs) = costs_of(&inspection, &invitation, &config, copy)?;
+            let (manifest, costs) = costs_of(&inspection, &invitation, &config, copy, options.script)?;
             (manifest, Some(costs))
         }
     };
@@ -142,10 +143,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         let may_use_gpu = !options.script && !options.follow && options.network.device != Some(Device::Cpu);
         let suits_pytorch =
             manifest.manifest().model.is_of_texts() && manifest.manifest().method.takes_optimizer_steps();
-        if let Some(advice) = (may_use_gpu && suits_pytorch)
-            .then(device::gpu_name)
-            .flatten()
-            .and_then(|gpu| device::pytorch_advice(&gpu))
+        if may_use_gpu
+            && suits_pytorch
+            && let Some(advice) = advice::pytorch(gpu_driver::find(&Device::Auto).ok().flatten().as_ref())
         {
             output.note(&format!("note: {advice}"));
         }
@@ -222,10 +222,11 @@ fn costs_of(
     invitation: &Invitation,
     config: &Config,
     copy: DatasetCopy,
+    uses_script: bool,
 ) -> Result<(SignedManifest, Costs), CommandError> {
     let manifest = inspection.manifest(invitation)?;
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    let costs = Costs::of(&charter, invitation, inspection.activity, config, copy);
+    let costs = Costs::of(&charter, invitation, inspection.activity, config, copy, uses_script);
     Ok((manifest, costs))
 }
 
@@ -237,7 +238,7 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
     say_contacting(&invitation, output);
     let inspection = host.inspect(&invitation, output).await?;
-    let (manifest, costs) = costs_of(&inspection, &invitation, &config, DatasetCopy::default())?;
+    let (manifest, costs) = costs_of(&inspection, &invitation, &config, DatasetCopy::default(), false)?;
     let own = host.folder().session(invitation.session);
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;

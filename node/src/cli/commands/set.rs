@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::daemon::limits::{Guard, Limits, Sensors};
 use crate::daemon::local_socket::{AskError, Question, ask};
+use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::store::Folder;
 use crate::terminal::output::{Output, bytes};
@@ -23,10 +24,21 @@ use crate::terminal::output::{Output, bytes};
 pub struct SetArguments {
     #[command(flatten)]
     changes: Limits,
+    /// Try the GPU again at the next start, after a crash of its driver.
+    #[arg(long)]
+    retry_gpu: bool,
 }
 
 pub(crate) async fn run(options: &SetArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let (folder, changes) = (Folder::create(dir)?, &options.changes);
+    if options.retry_gpu {
+        let had_crashed = gpu_driver::forget_crash(&folder)
+            .map_err(|source| CommandError::File { path: dir.into(), source })?;
+        output.note(match had_crashed {
+            true => "the node will try the GPU again at its next start",
+            false => "no crash is recorded in this data folder, so the node tries the GPU anyway",
+        });
+    }
     let now = || chrono::Local::now().naive_local();
     let answer = match ask(&folder, Question::set(changes.clone())).await {
         Err(AskError::NotRunning { .. }) => {

@@ -183,6 +183,7 @@ fn node_lines(object: &Object) -> Vec<String> {
         ("warning", "warning"),
         ("validation_warning", "warning"),
         ("sites_warning", "warning"),
+        ("gpu_warning", "gpu"),
     ];
     for (name, label) in labels {
         lines.extend(field::<&str>(object, name).map(|text| format!("  {label:<8} {text}")));

@@ -9,6 +9,7 @@ use super::Foreground;
 use super::hosted::Hosted;
 use super::trend::TREND;
 use crate::daemon::standing::Standing;
+use crate::engine::gpu_driver;
 use crate::privacy::OwnNoise;
 use crate::session::left_out::LeftOut;
 use crate::session::wait::dependence;
@@ -113,6 +114,7 @@ impl Foreground {
         object["summary"] =
             json!((!hosted.summary.peers.is_empty()).then(|| hosted.summary.without_curves()));
         object["commands"] = json!(hosted.recording.commands);
+        object["gpu_warning"] = gpu_driver::fallback_warning().into();
         object
     }
 
@@ -191,6 +193,9 @@ impl Foreground {
 
     pub(super) fn overview(&self) -> Value {
         let (mut overview, traffic) = (self.guard.overview(), self.node.traffic());
+        if let Some(warnings) = overview["warnings"].as_array_mut() {
+            warnings.extend(gpu_driver::fallback_warning().map(|text| Value::from(with_dir(&text))));
+        }
         let downloads = self.openings().into_iter().map(|opening| opening.object());
         overview["sessions"] = self.session_objects().into_iter().chain(downloads).collect();
         overview["node"] = json!({

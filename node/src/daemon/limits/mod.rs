@@ -50,13 +50,13 @@ pub(crate) struct Limits {
     /// Keep the machine from going to sleep when idle, while it trains on mains power [default: true].
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub keep_awake: Option<bool>,
-    /// Let a GPU use its matrix units, from the next start on [default: true].
+    /// Let a GPU use its matrix units, from the next start on. This is experimental [default: false].
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub cooperative_matrices: Option<bool>,
     /// The share of all CPU cores to use on average, such as 50%.
     #[arg(long, value_name = "SHARE")]
     pub cpu: Option<Share>,
-    /// Go offline above this much memory, such as 8GB, or unlimited.
+    /// Fit training into this much memory, such as 8GB, or unlimited. Above it, the node goes offline.
     #[arg(long, value_name = "BYTES")]
     pub memory: Option<Size>,
     /// Go offline when the data folder is larger than this, such as 20GB, or unlimited.
@@ -76,6 +76,11 @@ pub(crate) struct Limits {
 /// The bytes of a limit that is set and not `unlimited`.
 pub(crate) fn bytes_of(limit: &Option<Size>) -> Option<u64> {
     limit.as_ref().and_then(Size::value)
+}
+
+/// The memory limit of the data folder `dir`. A node reports damaged limits when it starts.
+pub(crate) fn memory_limit(dir: &Path) -> Option<u64> {
+    bytes_of(&Limits::read(dir).ok()?.memory)
 }
 
 impl Limits {

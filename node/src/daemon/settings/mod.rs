@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::bandwidth::{Caps, Rate};
 use crate::daemon::addresses::{addresses, listen_addresses, seed_address};
 use crate::engine::device::{Compute, Device, Share};
+use crate::engine::gpu_driver::{self, DriverError};
 use crate::session::node::{Listen, NodeOptions, SessionOptions};
 
 pub use crate::engine::device::cores;
@@ -192,8 +193,11 @@ fn with_defaults(dir: PathBuf, mut settings: Settings) -> Result<Config, ConfigE
     settings.listen.retain(|text| text != network::AUTO);
     settings.advertise.retain(|text| text != network::NONE);
     settings.bootstrap.retain(|text| text != network::NONE);
-    if let Some(Device::Gpu(adapter)) = &settings.device {
-        adapter.find()?;
+    // A driver's crash is reported when a session falls back to the CPU.
+    if let Some(device @ Device::Gpu(_)) = &settings.device
+        && let Err(DriverError::Failed(error)) = gpu_driver::find(device)
+    {
+        return Err(error.into());
     }
     let listen = listen_addresses(&settings.listen)?;
     let mut advertise = Vec::new();

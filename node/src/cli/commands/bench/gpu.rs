@@ -7,6 +7,7 @@ use driftless_output::Inputs;
 use serde_json::{Value, json};
 
 use super::{Options, pytorch};
+use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::files;
 use crate::terminal::output::{Output, bytes};
@@ -19,10 +20,19 @@ pub(super) async fn run(
     adapter: &AdapterChoice,
     output: Output,
 ) -> Result<(), CommandError> {
+    gpu_driver::list().map_err(CommandError::Failed)?;
+    let gpu = gpu_bench::describe(adapter).map_err(EngineError::from)?;
+    let allows_matrices = options.cooperative_matrices.unwrap_or(options.report.is_some());
+    let tries_matrices = allows_matrices && gpu["matrices"] != json!([]);
+    gpu_driver::explain_crash(match (&options.report, tries_matrices) {
+        (Some(_), _) => "The report has the results up to the crash; please attach it to an issue.",
+        (None, true) => "Try it without --cooperative-matrices.",
+        (None, false) => "Update that driver, or use --device cpu.",
+    });
     let mut report = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "system": format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-        "gpu": gpu_bench::describe(adapter).map_err(EngineError::from)?,
+        "gpu": gpu,
         "self_test": "not passed",
     });
     // It is saved after every stage, since a driver may crash the program.
@@ -37,10 +47,22 @@ pub(super) async fn run(
         "training {} with batch size {} for about {} s",
         options.model, engine.batch, options.seconds
     ));
-    driftless_compute::allow_cooperative_matrices(options.cooperative_matrices.unwrap_or(true));
     let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
+    let open = |with_matrices| {
+        driftless_compute::allow_cooperative_matrices(with_matrices);
+        GpuEngine::open(shape.into(), engine, &on, base.as_ref(), None)
+    };
+    // What sessions use by default is measured first, so that a crash with matrix units does not lose it.
+    if tries_matrices && options.report.is_some() {
+        let plain = match open(false).and_then(|opened| gpu_bench::measure(opened, options.seconds)) {
+            Ok(measured) => object_of(&measured, options, engine.batch, "turned off"),
+            Err(error) => json!({ "error": error.to_string() }),
+        };
+        record("without_cooperative_matrices", plain)?;
+        output.note("training again, with cooperative matrices");
+    }
     let mut measure = || {
-        let opened = GpuEngine::open(shape.into(), engine, &on, base.as_ref(), None)?;
+        let opened = open(allows_matrices)?;
         let matrices = opened.cooperative_matrices();
         record("self_test", "passed".into())?;
         let measured = gpu_bench::measure(opened, options.seconds)?;

@@ -9,11 +9,11 @@ use std::path::Path;
 use std::time::{Instant, SystemTime};
 
 use clap::Args;
-use driftless_compute::adapters;
 use driftless_platform::machine::free_disk;
 use serde::Serialize;
 
-use crate::engine::device;
+use crate::daemon::limits::Limits;
+use crate::engine::{advice, gpu_driver};
 use crate::error::CommandError;
 use crate::session::node::clock;
 use crate::store::Folder;
@@ -57,7 +57,7 @@ pub(crate) async fn run(options: &DoctorArguments, dir: &Path, output: Output) -
         });
         failed.extend((verdict == Verdict::Failed).then_some(check));
     };
-    report("gpu", gpu());
+    report("gpu", gpu(&folder));
     report("disk", disk(dir));
     report("clock", time());
     for (check, finding) in network::check(&folder, &options.bootstrap).await? {
@@ -70,15 +70,26 @@ pub(crate) async fn run(options: &DoctorArguments, dir: &Path, output: Output) -
     }
 }
 
-fn gpu() -> Finding {
-    let (verdict, text) = match adapters().into_iter().find(|gpu| !gpu.software) {
-        Some(gpu) => (Verdict::Ok, format!("found {} ({})", gpu.name, gpu.backend)),
-        None => (
+fn gpu(folder: &Folder) -> Finding {
+    let has_matrices =
+        Limits::read(folder.path()).is_ok_and(|limits| limits.cooperative_matrices == Some(true));
+    let (gpus, crash) = match gpu_driver::list() {
+        Ok(gpus) => {
+            let crash = gpus.iter().find_map(|gpu| gpu_driver::recorded_crash(folder, gpu, has_matrices));
+            (gpus, crash)
+        }
+        Err(crash) => (Vec::new(), Some(crash)),
+    };
+    let gpu = gpus.iter().find(|gpu| !gpu.adapter.software);
+    let (verdict, text) = match (crash, gpu) {
+        (Some(crash), _) => (Verdict::Warning, format!("the CPU trains in the GPU's place, because {crash}")),
+        (None, Some(gpu)) => (Verdict::Ok, format!("found {} ({})", gpu.adapter.name, gpu.adapter.backend)),
+        (None, None) => (
             Verdict::Warning,
             "no GPU was found, so sessions train on the CPU; if you have one, install its driver".into(),
         ),
     };
-    match device::gpu_name().and_then(|gpu| device::pytorch_advice(&gpu)) {
+    match advice::pytorch(gpu) {
         Some(advice) => (verdict, format!("{text}. {advice}")),
         None => (verdict, text),
     }
