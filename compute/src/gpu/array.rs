@@ -56,20 +56,38 @@ fn bytes_of(values: usize, f16: bool) -> u64 {
     values as u64 * if f16 { 2 } else { 4 }
 }
 
+/// The allocator takes blocks of this many bytes from the driver, and a larger buffer gets a block of its own size. With
+/// wgpu's default of up to 256 MiB, the unused parts of blocks could not be predicted.
+pub(super) const BLOCK: u64 = 4 << 20;
+
+/// The bytes that the driver gives for buffers of these sizes. Each goes into the latest block that has room.
+pub(super) fn footprint(buffers: &[u64]) -> u64 {
+    let (mut total, mut gaps) = (0, Vec::<u64>::new());
+    for size in buffers.iter().map(|size| size.next_multiple_of(256)) {
+        if let Some(gap) = gaps.iter_mut().rfind(|gap| **gap >= size) {
+            *gap -= size;
+        } else {
+            total += size.max(BLOCK);
+            gaps.extend(BLOCK.checked_sub(size));
+        }
+    }
+    total
+}
+
 /// What has been allocated on a device.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// The most bytes, for a device whose driver would not refuse in time.
-    budget: Option<u64>,
-    bytes: u64,
-    buffers: u64,
-    /// The first thing that did not fit. Later buffers are only placeholders.
+    /// Whether buffers are only counted.
+    is_counting: bool,
+    /// The bytes of each buffer.
+    sizes: Vec<u64>,
+    /// Why allocating has stopped: usually the first thing that did not fit.
     excess: Option<String>,
 }
 
 impl Memory {
-    pub(super) fn within(budget: Option<u64>) -> Memory {
-        Memory { budget, ..Memory::default() }
+    pub(super) fn counting() -> Memory {
+        Memory { is_counting: true, ..Memory::default() }
     }
 }
 
@@ -115,17 +133,27 @@ impl Gpu {
 
     fn buffer(&self, name: &str, size: u64) -> wgpu::Buffer {
         self.check_size(name, size, self.device.limits().max_buffer_size);
-        let mut memory = self.memory();
-        memory.bytes += size;
-        memory.buffers += 1;
-        if let Some(budget) = memory.budget.filter(|budget| memory.bytes > *budget) {
-            let reason = format!("it may use {} MB of the system's memory", megabytes(budget));
-            memory.excess.get_or_insert(reason);
-        }
-        let size = if memory.excess.is_some() { 16 } else { size };
+        self.memory().sizes.push(size);
+        let size = if self.has_placeholders() { 16 } else { size };
         let usage = wgpu::BufferUsages::STORAGE | wgpu::BufferUsages::COPY_SRC | wgpu::BufferUsages::COPY_DST;
         let descriptor = wgpu::BufferDescriptor { label: Some(name), size, usage, mapped_at_creation: false };
-        self.device.create_buffer(&descriptor)
+        let scope = self.device.push_error_scope(wgpu::ErrorFilter::OutOfMemory);
+        let buffer = self.device.create_buffer(&descriptor);
+        if pollster::block_on(scope.pop()).is_some() {
+            self.stop_allocating(format!("its driver refused {} MB for \"{name}\"", megabytes(size)));
+        }
+        buffer
+    }
+
+    /// Whether the driver gives buffers of all these sizes at once.
+    pub(super) fn can_allocate(&self, sizes: &[u64]) -> bool {
+        let _held: Vec<_> = sizes.iter().map(|size| self.buffer("a trial", *size)).collect();
+        !self.has_placeholders()
+    }
+
+    /// Makes [`Gpu::allocating`] fail, and the rest of its work quick.
+    pub(super) fn stop_allocating(&self, reason: String) {
+        self.memory().excess.get_or_insert(reason);
     }
 
     /// Notes a buffer or a binding that is larger than the driver allows.
@@ -133,13 +161,14 @@ impl Gpu {
         if size > most {
             let (size, most) = (megabytes(size), megabytes(most));
             let reason = format!("\"{name}\" needs {size} MB in one piece, and the driver allows {most} MB");
-            self.memory().excess.get_or_insert(reason);
+            self.stop_allocating(reason);
         }
     }
 
-    /// Whether everything so far has kept to the budget and the driver's limits.
-    pub(super) fn fits(&self) -> bool {
-        self.memory().excess.is_none()
+    /// Whether new buffers and dispatches are placeholders, for which nothing is compiled, tuned or written.
+    pub(super) fn has_placeholders(&self) -> bool {
+        let memory = self.memory();
+        memory.is_counting || memory.excess.is_some()
     }
 
     /// Runs `make`, and reports an error if what it makes does not fit or is invalid.
@@ -161,7 +190,12 @@ impl Gpu {
     /// Number and bytes of the buffers made so far.
     pub(crate) fn allocations(&self) -> (u64, u64) {
         let memory = self.memory();
-        (memory.buffers, memory.bytes)
+        (memory.sizes.len() as u64, memory.sizes.iter().sum())
+    }
+
+    /// The bytes of each buffer made so far.
+    pub(super) fn buffer_sizes(&self) -> Vec<u64> {
+        self.memory().sizes.clone()
     }
 
     /// The most f32 values that a kernel can see in one binding.

@@ -1,7 +1,7 @@
 //! An open wgpu device, with its compiled pipelines and its failures.
 
 use super::adapter::{self, Adapter};
-use super::array::Memory;
+use super::array::{BLOCK, Memory};
 use super::cooperative::{self, Cooperative};
 use super::matmul::Product;
 use super::submission::{Counter, MOST_FLOPS};
@@ -10,12 +10,14 @@ use super::{Array, Dispatch, GpuError, GpuOptions, Kernel};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// An open device.
 pub(crate) struct Gpu {
     pub adapter: Adapter,
+    /// Whether its memory is the system's.
+    pub(super) is_shared: bool,
     /// The limits that arrays and bindings are cut to. Tests lower them.
     pub(super) limits: wgpu::Limits,
     pub(super) most_flops: f64,
@@ -51,21 +53,15 @@ pub(crate) struct Gpu {
 #[cfg(test)]
 type Compiler = dyn Fn(&Kernel) -> String + Send + Sync;
 
-/// Limits a device to the memory that its driver reports as available.
-#[derive(Clone, Copy)]
-pub(crate) struct Budget {
-    /// A GPU without memory of its own may use two thirds of this many bytes.
-    pub system_memory: Option<u64>,
-}
-
 impl Gpu {
-    /// Opens a GPU with its full limits, and with subgroup operations if it has them.
+    /// Opens a GPU with its full limits, and with subgroup operations if it has them. A device for a trial refuses
+    /// more memory than its driver reports as available.
     pub(crate) fn open(
         on: &GpuOptions,
         with_matrix_units: bool,
-        budget: Option<Budget>,
+        is_trial: bool,
     ) -> Result<Arc<Gpu>, GpuError> {
-        let (found, adapter) = adapter::choose(&on.adapter, budget.is_some())?;
+        let (found, adapter) = adapter::choose(&on.adapter, is_trial)?;
         let cooperative = Cooperative::of(&found).filter(|_| with_matrix_units);
         let (required_features, experimental_features) = match cooperative {
             // SAFETY: the experimental feature is used by one kernel of this program, which keeps to its own workgroup memory.
@@ -77,19 +73,17 @@ impl Gpu {
             required_features,
             experimental_features,
             required_limits: found.limits(),
+            memory_hints: wgpu::MemoryHints::Manual { suballocated_device_memory_block_size: BLOCK..BLOCK },
             ..wgpu::DeviceDescriptor::default()
         };
         let (device, queue) = pollster::block_on(found.request_device(&descriptor)).map_err(|error| {
             GpuError::Refused { adapter: adapter.name.clone(), reason: error.to_string() }
         })?;
-        // Rests would disturb the tuning, which a device with a budget does.
-        let share = if budget.is_some() { 1.0 } else { on.share };
         let is_shared =
             matches!(found.get_info().device_type, wgpu::DeviceType::IntegratedGpu | wgpu::DeviceType::Cpu);
-        let budget =
-            budget.and_then(|budget| budget.system_memory).filter(|_| is_shared).map(|bytes| bytes / 3 * 2);
-        let (memory, failure) = (Mutex::new(Memory::within(budget)), watch(&device));
-        let gpu = Gpu { f16: on.f16, cooperative, share, memory, ..Gpu::of(device, queue, adapter, failure) };
+        let (share, failure) = (on.share, watch(&device));
+        let gpu =
+            Gpu { f16: on.f16, cooperative, share, is_shared, ..Gpu::of(device, queue, adapter, failure) };
         Ok(Arc::new(Gpu { tiles: Mutex::new(Tiles::of(&gpu, on.tiles.as_deref())), ..gpu }))
     }
 
@@ -101,6 +95,7 @@ impl Gpu {
     ) -> Gpu {
         Gpu {
             adapter,
+            is_shared: false,
             limits: device.limits(),
             most_flops: MOST_FLOPS,
             f16: false,
@@ -123,9 +118,10 @@ impl Gpu {
         }
     }
 
-    /// The same device, without this one's arrays, budget and tuning.
+    /// The same device, without this one's arrays and tuning.
     pub(super) fn again(&self) -> Gpu {
         Gpu {
+            is_shared: self.is_shared,
             limits: self.limits.clone(),
             most_flops: self.most_flops,
             f16: self.f16,
@@ -139,7 +135,6 @@ impl Gpu {
     }
 
     /// A no-op device that only validates kernels, bindings and limits.
-    #[cfg(test)]
     pub(crate) fn checking(limits: wgpu::Limits, features: wgpu::Features) -> Arc<Gpu> {
         let descriptor = wgpu::DeviceDescriptor {
             required_limits: limits,
@@ -184,17 +179,15 @@ impl Gpu {
 
     /// The fastest tiling for a product, if this GPU is worth tuning.
     pub(super) fn tiling(&self, product: &Product, dispatch: impl Fn(Tiling) -> Dispatch) -> Option<Tiling> {
-        // Products of placeholders take no time.
-        if self.fixed_tiling.is_some() || !self.fits() {
-            return self.fixed_tiling;
+        if crate::ending::is_near() {
+            self.stop_allocating("the program is stopping".into());
         }
-        let mut tiles = self.tiles.lock().unwrap_or_else(PoisonError::into_inner);
-        tiles.tiling(self, product, |tiling| tiles::time(self, &dispatch(tiling)))
+        self.fixed_tiling
+            .or_else(|| self.tiles().tiling(self, product, |tiling| tiles::time(self, &dispatch(tiling))))
     }
 
-    /// Saves the tuned tilings.
-    pub(super) fn keep_tiles(&self) {
-        self.tiles.lock().unwrap_or_else(PoisonError::into_inner).keep();
+    pub(super) fn tiles(&self) -> MutexGuard<'_, Tiles> {
+        self.tiles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until everything submitted is done.

@@ -6,6 +6,10 @@ mod copies;
 mod measure;
 mod open;
 mod self_test;
+mod sizing;
+
+pub use open::GpuStage;
+pub use sizing::{GpuMemory, SharedBudget};
 
 use super::adapters::Base;
 use super::arrangement::Arrangement;
@@ -88,6 +92,7 @@ pub struct GpuEngine {
     /// The latest submissions, the oldest first.
     under_way: VecDeque<wgpu::SubmissionIndex>,
     monitor: Option<Box<self_test::Monitor>>,
+    memory: GpuMemory,
 }
 
 impl std::fmt::Debug for GpuEngine {

@@ -55,7 +55,7 @@ impl Counter {
 impl Gpu {
     /// Binds a kernel to these buffers as bindings 0, 1, 2 and so on, and compiles it if it is new.
     pub(crate) fn dispatch(&self, kernel: &Kernel, buffers: &[View<'_>], groups: [u32; 3]) -> Dispatch {
-        let (pipeline, most) = (self.pipeline(kernel), self.device.limits().max_storage_buffer_binding_size);
+        let most = self.device.limits().max_storage_buffer_binding_size;
         let entry = |(binding, view): (u32, &View<'_>)| {
             let size = view.array.bytes(view.len.next_multiple_of(4));
             self.check_size(kernel.name, size, most);
@@ -63,6 +63,10 @@ impl Gpu {
             (binding, buffer.clone(), offset, std::num::NonZeroU64::new(size))
         };
         let bound: Vec<_> = (0..).zip(buffers).map(entry).collect();
+        if self.has_placeholders() {
+            return Dispatch { name: kernel.name, flops: 0.0, parts: Vec::new() };
+        }
+        let pipeline = self.pipeline(kernel);
         let entries: Vec<_> = bound
             .iter()
             .map(|&(binding, ref buffer, offset, size)| wgpu::BindGroupEntry {
@@ -92,6 +96,9 @@ impl Gpu {
         let grid = if is_whole { shaders::WHOLE_GRID } else { shaders::PART_OF_GRID };
         let kernel = Kernel::new(kernel.name, &[&kernel.source, grid]);
         let whole = self.dispatch(&kernel, buffers, groups);
+        if whole.parts.is_empty() {
+            return whole;
+        }
         let count = |groups: [u32; 3]| groups.map(f64::from).iter().product::<f64>();
         let part = |(origin, own)| Part {
             flops: flops * count(own) / count(groups),
@@ -121,6 +128,15 @@ impl Gpu {
         &self,
         dispatches: impl IntoIterator<Item = &'a Dispatch>,
     ) -> wgpu::SubmissionIndex {
+        self.run_with_share(self.share, dispatches)
+    }
+
+    /// As [`Gpu::run`], with this fraction of the GPU's time.
+    pub(super) fn run_with_share<'a>(
+        &self,
+        share: f32,
+        dispatches: impl IntoIterator<Item = &'a Dispatch>,
+    ) -> wgpu::SubmissionIndex {
         let (counter, mut parts) =
             (self.counter(), dispatches.into_iter().flat_map(|dispatch| &dispatch.parts).peekable());
         loop {
@@ -131,7 +147,7 @@ impl Gpu {
                 record(&mut pass, part);
                 flops += part.flops;
             }
-            record(&mut pass, &counter.count.parts[0]);
+            counter.count.parts.iter().for_each(|part| record(&mut pass, part));
             drop(pass);
             let mut submitted = counter.submitted();
             *submitted = submitted.wrapping_add(1);
@@ -139,8 +155,8 @@ impl Gpu {
             let (begun, submission) = (Instant::now(), self.queue.submit([commands]));
             drop(submitted);
             // A failure is reported when a result is read.
-            if self.share < 1.0 && self.wait().is_ok() {
-                (self.sleep)(begun.elapsed().mul_f32(1.0 / self.share - 1.0));
+            if share < 1.0 && self.wait().is_ok() {
+                (self.sleep)(begun.elapsed().mul_f32(1.0 / share - 1.0));
             }
             if parts.peek().is_none() {
                 return submission;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 /// is a driver.
 fn device() -> &'static Arc<Gpu> {
     static GPU: OnceLock<Arc<Gpu>> = OnceLock::new();
-    GPU.get_or_init(|| match Gpu::open(&GpuOptions::default(), true, None) {
+    GPU.get_or_init(|| match Gpu::open(&GpuOptions::default(), true, false) {
         Ok(gpu) => gpu,
         Err(error) => {
             panic!("{error}; a software renderer is enough for tests: apt-get install mesa-vulkan-drivers")

@@ -1,9 +1,9 @@
-//! Autotunes the tiling of matrix products. Each product size is timed once per GPU, and the results are cached in
+//! Autotunes the tiling of matrix products. Each product size is timed once per GPU and driver, and the results are cached in
 //! a file.
 
 use super::matmul::Product;
-use super::{Adapter, Dispatch, Gpu};
-use std::collections::BTreeMap;
+use super::{Adapter, Dispatch, Gpu, GpuStage};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -59,8 +59,11 @@ pub(super) const TILINGS: [Tiling; 8] = [
     Tiling { tile: Tile::Cooperative, is_split: true },
 ];
 
-/// The cache file's content: indices of [`TILINGS`] by GPU, backend and product size.
+/// The cache file's content: indices of [`TILINGS`] by GPU, settings and driver, and by product size.
 type Known = BTreeMap<String, BTreeMap<String, usize>>;
+
+/// In the file, this separates a GPU with its settings from its driver.
+const DRIVER: &str = ", driver ";
 
 /// The tuning results of one GPU.
 #[derive(Debug, Default)]
@@ -69,7 +72,10 @@ pub(super) struct Tiles {
     gpu_name: Option<String>,
     tilings: BTreeMap<String, usize>,
     file: Option<PathBuf>,
-    changed: bool,
+    /// The product sizes so far, and how many are expected.
+    seen: BTreeSet<String>,
+    expected: usize,
+    report: Option<fn(GpuStage)>,
 }
 
 impl Tiles {
@@ -78,13 +84,28 @@ impl Tiles {
         let Adapter { name, backend, software: false, .. } = &gpu.adapter else { return Tiles::default() };
         let bits = if gpu.f16 { ", f16" } else { "" };
         let units = if gpu.cooperative.is_some() { ", cooperative" } else { "" };
-        Tiles::read(format!("{name} ({backend}{bits}{units}), {} tilings", TILINGS.len()), file)
+        let (wgpu::AdapterInfo { driver, driver_info, .. }, count) =
+            (gpu.device.adapter_info(), TILINGS.len());
+        Tiles::read(
+            format!("{name} ({backend}{bits}{units}), {count} tilings{DRIVER}{driver} {driver_info}"),
+            file,
+        )
     }
 
     /// A missing file, or one of another version, counts as empty.
     fn read(gpu_name: String, file: Option<&Path>) -> Tiles {
         let tilings = file.and_then(read).and_then(|mut known| known.remove(&gpu_name)).unwrap_or_default();
-        Tiles { gpu_name: Some(gpu_name), tilings, file: file.map(Path::to_owned), changed: false }
+        Tiles { gpu_name: Some(gpu_name), tilings, file: file.map(Path::to_owned), ..Tiles::default() }
+    }
+
+    /// The number of product sizes so far.
+    pub(super) fn products(&self) -> usize {
+        self.seen.len()
+    }
+
+    /// From now on, reports each new product size as one of `expected`.
+    pub(super) fn report_to(&mut self, report: fn(GpuStage), expected: usize) {
+        (self.report, self.expected) = (Some(report), expected);
     }
 
     /// The cached tiling for a product, or else the candidate with the shortest `time`.
@@ -94,8 +115,13 @@ impl Tiles {
         product: &Product,
         time: impl Fn(Tiling) -> Option<Duration>,
     ) -> Option<Tiling> {
-        self.gpu_name.as_ref()?;
         let class = class(product);
+        if let (true, Some(report)) = (self.seen.insert(class.clone()), self.report) {
+            let is_tuned = self.gpu_name.is_some() && !self.tilings.contains_key(&class);
+            let stage = if is_tuned { GpuStage::Tuning } else { GpuStage::Compiling };
+            report(stage(self.seen.len(), self.expected));
+        }
+        self.gpu_name.as_ref()?;
         if let Some(tiling) = self.tilings.get(&class).and_then(|index| TILINGS.get(*index)) {
             // A class also has products that are too thin for matrix units.
             return product.candidates(gpu).any(|candidate| candidate.tile == tiling.tile).then_some(*tiling);
@@ -103,17 +129,17 @@ impl Tiles {
         let timed = product.candidates(gpu).filter_map(|tiling| Some((time(tiling)?, tiling)));
         let (_, fastest) = timed.min_by_key(|(time, _)| *time)?;
         self.tilings.insert(class, TILINGS.iter().position(|tiling| *tiling == fastest)?);
-        self.changed = true;
+        self.keep();
         Some(fastest)
     }
 
-    /// Saves new results. If that fails, the next start tunes again.
-    pub(super) fn keep(&mut self) {
+    /// Saves the results in the place of an earlier driver's. If that fails, the next start tunes again.
+    fn keep(&self) {
         let (Some(gpu_name), Some(file)) = (&self.gpu_name, &self.file) else { return };
-        if !std::mem::take(&mut self.changed) {
-            return;
-        }
         let mut known = read(file).unwrap_or_default();
+        known.retain(|other, _| {
+            other == gpu_name || other.split(DRIVER).next() != gpu_name.split(DRIVER).next()
+        });
         known.entry(gpu_name.clone()).or_default().extend(self.tilings.clone());
         if let Ok(text) = serde_json::to_string_pretty(&known) {
             let _ = std::fs::write(file, text);
@@ -138,11 +164,14 @@ fn class(product: &Product) -> String {
     )
 }
 
-/// The best time of three runs, after one that compiles the kernel.
+/// The best time of three runs, after one that compiles the kernel. A placeholder has none.
 pub(super) fn time(gpu: &Gpu, dispatch: &Dispatch) -> Option<Duration> {
+    if gpu.has_placeholders() {
+        return None;
+    }
     let run = || {
         let begun = Instant::now();
-        gpu.run([dispatch]);
+        gpu.run_with_share(1.0, [dispatch]);
         gpu.wait().ok()?;
         Some(begun.elapsed())
     };
@@ -168,7 +197,6 @@ mod tests {
             |tiling| time(gpu(), &product.dispatch_with(gpu(), tiling, values.all(), values.all(), epilogue));
         let mut tiles = Tiles::read("gpu".into(), Some(&file));
         let tiling = tiles.tiling(gpu(), &product, timed).unwrap();
-        tiles.keep();
         let mut again = Tiles::read("gpu".into(), Some(&file));
         let near = Product::new(17, 8, 4);
         assert_eq!(again.tiling(gpu(), &near, |_| unreachable!("it is known")), Some(tiling));

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-/// The most values of one piece: 64 MiB.
-const PIECE: usize = 1 << 24;
+/// The most values of one piece: 16 MiB. At most two are staged for writing, and one for reading.
+const PIECE: usize = 1 << 22;
 
 impl Gpu {
     /// Overwrites values from `offset` on, before whatever is submitted next.
@@ -14,11 +14,14 @@ impl Gpu {
         let bytes: &[u8] = bytemuck::cast_slice(values);
         let range = offset..offset + bytes.len() / 4;
         assert!(!array.is_f16() && range.end <= array.len(), "values beyond their array");
+        if self.has_placeholders() {
+            return;
+        }
         for piece in array.pieces(range, PIECE) {
             let (buffer, at) = array.locate(piece.start);
             self.queue.write_buffer(buffer, at, &bytes[4 * (piece.start - offset)..4 * (piece.end - offset)]);
             // The driver keeps a copy until a submission has finished.
-            if self.staged.fetch_add(piece.len(), Ordering::Relaxed) >= PIECE {
+            if self.staged.fetch_add(piece.len(), Ordering::Relaxed) + piece.len() >= PIECE {
                 self.staged.store(0, Ordering::Relaxed);
                 self.queue.submit([]);
                 // The next call that waits for a result reports a failure.

@@ -13,8 +13,9 @@ use serde::Serialize;
 
 use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
-use crate::daemon::limits::{Guard, bytes_of};
+use crate::daemon::limits::{Guard, bytes_of, memory_limit};
 use crate::daemon::settings::Config;
+use crate::engine::budget::{Budget, node_bytes};
 use crate::engine::total_memory;
 use crate::error::CommandError;
 use crate::session::driver::SHARD_CACHE;
@@ -105,6 +106,14 @@ fn written_per_day(updates: u64, allowance: u64) -> u64 {
     updates.saturating_add(allowance.saturating_sub(updates).clamp(allowance / 5, allowance / 5 * 3))
 }
 
+/// The memory on this machine, given the `planned` memory with the CPU engine. A script states its own.
+fn memory_of(manifest: &Manifest, config: &Config, uses_script: bool, planned: u64) -> u64 {
+    if uses_script && !manifest.model.is_external() {
+        return node_bytes(manifest);
+    }
+    Budget::under(memory_limit(&config.node.dir)).estimate(manifest, &config.compute, planned).bytes
+}
+
 impl Costs {
     pub(super) fn of(
         charter: &Charter,
@@ -112,6 +121,7 @@ impl Costs {
         activity: Option<Activity>,
         config: &Config,
         copy: DatasetCopy,
+        uses_script: bool,
     ) -> Costs {
         let changed = activity.map(|activity| activity.apply_changes(&charter.manifest));
         let (manifest, threads) =
@@ -177,7 +187,7 @@ impl Costs {
             steps_per_second: around.steps_per_second,
             measured: measured.is_some(),
             download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
-            memory: needs.memory.total(),
+            memory: memory_of(manifest, config, uses_script, needs.memory.total()),
             disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
             sent_per_day: daily.sent_per_day,
             received_per_day: daily.received_per_day,
@@ -246,7 +256,7 @@ impl Costs {
                 self.memory,
                 "memory",
                 free_memory().into_iter().chain(total_memory()).min(),
-                "is free; try fewer --threads",
+                "is free; close other programs, or try --device cpu --threads 1",
             ),
             (
                 self.memory,

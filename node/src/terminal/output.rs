@@ -146,6 +146,10 @@ impl Progress {
         Progress { bar: None, printed: None, begun: None, plain: false }
     }
 
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.bar.is_none() && !self.plain
+    }
+
     /// Updates the progress.
     pub fn set(&mut self, position: u64, total: Option<u64>, message: String) {
         if let Some(bar) = &self.bar {

@@ -59,6 +59,17 @@ fn sum(items: &[(&'static str, u64)]) -> u64 {
 
 /// The memory of a session whose slots count `selected` contributions, with `threads` compute threads.
 pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
+    with_engine(manifest, selected, Some(threads))
+}
+
+/// The node's own part of [`memory`], if a GPU or another process trains.
+#[doc(hidden)]
+pub fn memory_without_engine(manifest: &Manifest, selected: u32) -> Memory {
+    with_engine(manifest, selected, None)
+}
+
+/// `threads` is `None` without a CPU engine.
+fn with_engine(manifest: &Manifest, selected: u32, threads: Option<u32>) -> Memory {
     let method = &manifest.method;
     let n = manifest.model.parameters();
     let fragment = manifest.layout().fragments.iter().map(|fragment| fragment.len).max().unwrap_or(0);
@@ -87,15 +98,18 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     if let Some(method) = method.one_byte() {
         return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(selected)));
     }
-    let (base, activations) = (base(manifest), activations(manifest, threads));
+    let (base, activations) =
+        threads.map_or((0, 0), |threads| (base(manifest), activations(manifest, threads)));
     // An external model's own state is in another process, and often on a GPU.
     let local = |bytes: u64| if manifest.model.is_external() { 0 } else { bytes };
+    let on_cpu = |bytes: u64| threads.map_or(0, |_| local(bytes));
+    let in_work = threads.map_or(0, |threads| tensors_in_work(manifest, threads));
     let held = [
         ("the program", PROGRAM),
         ("the model, whose adapters are trained", base),
-        ("parameters", local(times(n, 4))),
-        ("optimizer moments", local(times(moments(manifest), 4))),
-        ("gradients", local(times(n, 4).saturating_add(tensors_in_work(manifest, threads)))),
+        ("parameters", on_cpu(times(n, 4))),
+        ("optimizer moments", on_cpu(times(moments(manifest), 4))),
+        ("gradients", on_cpu(times(n, 4).saturating_add(in_work))),
         ("activations", activations),
         ("outer state", times(n, 4 * arrays)),
         // 4 bytes per parameter and member.
@@ -104,7 +118,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         ("residual", times(n, kept).saturating_add(sent)),
         ("what was sent and may come back", returning),
     ];
-    let freed = if n >= FREED_FROM { local(times(n, 4)) } else { 0 };
+    let freed = if n >= FREED_FROM { on_cpu(times(n, 4)) } else { 0 };
     let passing = [
         ("candidate state", candidate),
         // It shares its pages with the state, except for a fragment that moves on meanwhile.
@@ -154,14 +168,14 @@ fn base(manifest: &Manifest) -> u64 {
 }
 
 /// The memory of a session that trains with forward passes only.
-fn forward_only(manifest: &Manifest, threads: u32, contributions: u64) -> Memory {
+fn forward_only(manifest: &Manifest, threads: Option<u32>, contributions: u64) -> Memory {
     let n = manifest.model.parameters();
     let times = |bytes: u64| n.saturating_mul(bytes);
     let held = [
         ("the program", PROGRAM),
-        ("parameters", times(4)),
+        ("parameters", threads.map_or(0, |_| times(4))),
         ("theta, and where it is moved along a direction", times(8)),
-        ("activations of a layer", one_layer(manifest, threads)),
+        ("activations of a layer", threads.map_or(0, |threads| one_layer(manifest, threads))),
         ("outer state", times(4)),
     ];
     let passing = [

@@ -41,6 +41,8 @@ pub use disk::Disk;
 #[doc(hidden)]
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
+#[doc(hidden)]
+pub use memory::memory_without_engine;
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 #[doc(hidden)]
 pub use pace::blocked_seconds;

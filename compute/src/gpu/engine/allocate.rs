@@ -121,6 +121,7 @@ impl GpuEngine {
             done: Vec::new(),
             under_way: VecDeque::new(),
             monitor: None,
+            memory: GpuMemory::default(),
         }
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 use crate::cpu::CpuEngine;
 use crate::cpu::benchmarks::{loss_after_300_steps, with_muon};
 use crate::cpu::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
-use crate::gpu::array::Memory;
+use crate::gpu::array::footprint;
 use crate::gpu::testing::{assert_close, cooperative, gpu, has_matrix_units};
 use crate::gpu::tiles::{Tile, Tiling};
 use crate::huggingface::{Quantization, save_weights};
@@ -59,23 +59,25 @@ fn kernels_in_several_submissions_give_the_same_bits() {
 #[test]
 fn a_budget_leads_to_smaller_passes_and_then_to_a_refusal() {
     let options = EngineOptions { batch: 16, optimizer: Optimizer::default(), ..OPTIONS };
-    let checking = Gpu::checking(wgpu::Limits::default(), wgpu::Features::empty());
-    let needed = |sequences| {
-        GpuEngine::in_parts(&checking.with(|_| ()), GPT, options, sequences, Keep::Everything)
-            .unwrap()
-            .allocated()
-            .1
+    let shape = GptShape { layers: 4, heads: 4, width: 256, context: 512, vocabulary: 256 }.into();
+    let gpu = gpu().compiling(|_| unreachable!("sizing compiles nothing")).with(|gpu| gpu.is_shared = true);
+    let within = |preferred: u64, limit: u64| {
+        let budget = SharedBudget::new(preferred << 20, limit << 20);
+        let size = sizing::preferred(sizing::sizes(&gpu, &shape, options, None).unwrap(), budget).remove(0);
+        size.try_on(&gpu, budget).map(|()| (size.sequences, size.keep))
     };
-    let within = |budget| {
-        let open = |is_trial: bool| {
-            Ok(gpu().with(|gpu| gpu.memory = Memory::within(is_trial.then_some(budget)).into()))
-        };
-        GpuEngine::fitting(open, &GPT.into(), options, None)
-    };
-    assert_eq!(within(needed(4)).unwrap().sequences, 4);
-    // Parameters, gradients and two moments alone take this much.
-    let refused = within(16 * GPT.parameter_count() as u64).unwrap_err();
-    assert!(matches!(refused, EngineError::Gpu(GpuError::TooSmall { .. })), "{refused}");
+    // Five values per parameter, the exchange and the reserve take 190 MiB. A sample keeps 16 values for each block, channel
+    // and position, which are 32 MiB, and has 5 MiB of scratch space.
+    assert_eq!(within(1000, 1000), Ok((16, Keep::Everything)));
+    assert_eq!(within(420, 1000), Ok((4, Keep::Everything)));
+    assert_eq!(within(0, 1000), Ok((1, Keep::Blocks)));
+    let refused = within(1000, 100).unwrap_err().to_string();
+    assert!(refused.contains("`driftless set --memory` leaves it 104 MB"), "{refused}");
+}
+
+#[test]
+fn small_buffers_share_blocks_of_memory() {
+    assert_eq!(footprint(&[3, 3, 9, 1, 1, 1].map(|mebibytes| mebibytes << 20)), (9 + 3 * 4) << 20);
 }
 
 #[test]
@@ -137,7 +139,7 @@ fn a_shared_gpu_rests_after_every_submission_of_a_step() {
 #[test]
 fn a_pass_is_no_larger_than_its_speed_needs() {
     let per_pass =
-        |width, context, batch| open::samples_per_pass(&GptShape { width, context, ..GPT }.into(), batch);
+        |width, context, batch| sizing::samples_per_pass(&GptShape { width, context, ..GPT }.into(), batch);
     assert_eq!([1, 8, 10, 512].map(|batch| per_pass(768, 1024, batch)), [1, 8, 5, 8]);
     assert_eq!([per_pass(128, 64, 512), per_pass(4096, 512, 64), per_pass(4096, 8192, 64)], [512, 4, 1]);
 }

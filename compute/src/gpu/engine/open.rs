@@ -1,21 +1,39 @@
-//! Opens a GPU for training: finds the size of a pass that fits, and runs the self-test.
+//! Opens a GPU for training: finds the size of a pass that fits, tunes and compiles its kernels, and runs the self-test.
 
+use super::sizing::{self, Size};
 use super::*;
+use crate::ending;
 use crate::gpu::adapter;
 use crate::gpu::cooperative::{self, Cooperative};
-use crate::gpu::device::Budget;
 use crate::gpu::tiles::Tile;
 
-/// A pass of this many tokens times the model's width should fill the largest GPUs. This has not been measured.
-const PASS_VALUES: usize = 8192 * 768;
-/// With fewer tokens than this, reading the weights and adding up the gradients would slow a pass down.
-const MIN_PASS_TOKENS: usize = 2048;
+/// What the start of a GPU engine is doing. It is displayed as a phrase.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GpuStage {
+    /// Finding the size of a pass.
+    Sizing,
+    /// Timing the kernels of one product size: its number from 1, and the number of sizes.
+    Tuning(usize, usize),
+    /// Compiling the kernels of a product size that needs no tuning: its number from 1, and the number of sizes.
+    Compiling(usize, usize),
+    /// Comparing the GPU with the CPU.
+    Testing,
+    /// Copying the frozen model.
+    Loading,
+}
 
-/// The samples per pass if memory is plentiful. The passes of a batch are as even as possible.
-pub(super) fn samples_per_pass(shape: &Shape, batch: usize) -> usize {
-    let Some(model) = shape.language() else { return batch };
-    let most = (PASS_VALUES / model.family.width()).max(MIN_PASS_TOKENS) / model.window;
-    batch.div_ceil(batch.div_ceil(most.max(1)))
+impl std::fmt::Display for GpuStage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            GpuStage::Sizing => write!(f, "checking its memory"),
+            GpuStage::Tuning(at, all) => write!(f, "tuning kernels, {at} of {all}"),
+            GpuStage::Compiling(at, all) => write!(f, "compiling kernels, {at} of {all}"),
+            GpuStage::Testing => write!(f, "running its self-test"),
+            GpuStage::Loading => write!(f, "loading the base model"),
+        }
+    }
 }
 
 impl GpuEngine {
@@ -45,6 +63,23 @@ impl GpuEngine {
         base: Option<&MappedModel>,
         system_memory: Option<u64>,
     ) -> Result<GpuEngine, EngineError> {
+        let most = system_memory.map_or(u64::MAX, |bytes| bytes / 3 * 2);
+        GpuEngine::start(&shape, options, on, base, SharedBudget::new(most, most), |_| ())
+    }
+
+    /// As [`GpuEngine::open`], within a budget. It may take minutes, and calls `report` as it proceeds.
+    ///
+    /// # Errors
+    /// As [`GpuEngine::new`], and [`EngineError::Ending`] after [`give_up`](crate::give_up).
+    #[doc(hidden)]
+    pub fn start(
+        shape: &TrainedShape,
+        options: EngineOptions,
+        on: &GpuOptions,
+        base: Option<&MappedModel>,
+        budget: SharedBudget,
+        report: fn(GpuStage),
+    ) -> Result<GpuEngine, EngineError> {
         if !(on.share > 0.0 && on.share <= 1.0) {
             return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
         }
@@ -54,9 +89,10 @@ impl GpuEngine {
             && shape.shape().language().is_some();
         let is_tried = is_wanted && Cooperative::of(&adapter::choose(&on.adapter, false)?.0).is_some();
         GpuEngine::with_fallback(is_tried, |with_units| {
-            let open =
-                |is_trial: bool| Gpu::open(on, with_units, is_trial.then_some(Budget { system_memory }));
-            GpuEngine::fitting(open, &shape, options, base)
+            let open = |is_trial| Gpu::open(on, with_units, is_trial);
+            let made = GpuEngine::fitting(open, shape, options, base, budget, report);
+            // Cancelled work looks like a fault of the GPU.
+            ending::check().and(made)
         })
     }
 
@@ -73,37 +109,37 @@ impl GpuEngine {
         }
     }
 
-    /// Free memory can only be found by trying. This halves the micro-batch until it fits, and uses activation
-    /// checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt opens it
-    /// again. `open` gives a device with a memory budget for such a trial, and one without for training, during which the budget may fall.
+    /// Makes an engine with the fastest size that fits. `open` gives a device that keeps to the driver's memory budget for a
+    /// trial, and one that does not for training, during which that budget may fall. Only the latter compiles anything.
     pub(super) fn fitting(
         open: impl Fn(bool) -> Result<Arc<Gpu>, GpuError>,
         shape: &TrainedShape,
         options: EngineOptions,
         base: Option<&MappedModel>,
+        budget: SharedBudget,
+        report: fn(GpuStage),
     ) -> Result<GpuEngine, EngineError> {
-        let mut keep = if options.optimizer == Optimizer::None { Keep::Latest } else { Keep::Everything };
-        shape.check()?;
-        options.check(shape.shape())?;
-        let mut sequences = samples_per_pass(shape.shape(), options.batch);
-        loop {
-            let gpu = open(true)?;
-            match GpuEngine::allocated_for(&gpu, shape.clone(), options, sequences, keep, base) {
-                Err(EngineError::Gpu(GpuError::TooSmall { .. })) if sequences > 1 => {
-                    sequences = sequences.div_ceil(2);
-                }
-                Err(EngineError::Gpu(GpuError::TooSmall { .. })) if keep == Keep::Everything => {
-                    keep = Keep::Blocks;
-                }
-                made => break made.map(|_| gpu.keep_tiles())?,
+        report(GpuStage::Sizing);
+        let mut sizes = sizing::preferred(sizing::sizes(&*open(true)?, shape, options, base)?, budget);
+        let Size { sequences, keep, products, memory, .. } = loop {
+            let size = sizes.remove(0);
+            // A device that ran out of memory may be unusable, so each trial has a new one.
+            match size.try_on(&*open(true)?, budget) {
+                Ok(()) => break size,
+                Err(error) if sizes.is_empty() => return Err(error.into()),
+                Err(_) => {}
             }
-        }
+        };
         let gpu = open(false)?;
+        gpu.tiles().report_to(report, products);
+        let mut engine = GpuEngine::allocated_for(&gpu, shape.clone(), options, sequences, keep, base)?;
+        report(GpuStage::Testing);
         let monitor = Some(Box::new(self_test::run(&gpu, shape, options.optimizer)?));
-        Ok(GpuEngine {
-            monitor,
-            ..GpuEngine::with_base(&gpu, shape.clone(), options, sequences, keep, base)?
-        })
+        if let Some(base) = base {
+            report(GpuStage::Loading);
+            engine.map_base(base);
+        }
+        Ok(GpuEngine { monitor, memory, ..engine })
     }
 
     /// Says in words whether cooperative matrices are used, or why not.

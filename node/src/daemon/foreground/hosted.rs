@@ -15,7 +15,7 @@ use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
 use crate::daemon::settings::SettingsWithProxy;
 use crate::daemon::summary::{History, Summary};
-use crate::engine::memory;
+use crate::engine::{budget, memory, preparation};
 use crate::error::CommandError;
 use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
 use crate::session::wait::{Matter, Wait};
@@ -39,7 +39,10 @@ pub(super) struct Hosted {
     /// The limit on disk writes, if the user has given one.
     pub writes_per_day: Option<u64>,
     pub uses_script: bool,
-    least_memory: u64,
+    /// The memory that it cannot train without: with the built-in engine, and with a script.
+    least_memory: (u64, u64),
+    /// Whether its engine has to start again under a new memory limit.
+    pub is_resizing: bool,
     /// The user's own pause.
     pub pause: Option<Pause>,
     /// What keeps it from training, and since when.
@@ -87,7 +90,11 @@ impl Hosted {
             options,
             writes_per_day: None,
             uses_script: false,
-            least_memory: planner::memory(&manifest, 1, 1).held(),
+            least_memory: (
+                planner::memory(&manifest, 1, 1).held(),
+                planner::memory_without_engine(&manifest, 1).held(),
+            ),
+            is_resizing: false,
             manifest,
             folder: folder.clone(),
             pause: folder.pause(),
@@ -159,7 +166,7 @@ impl Hosted {
     pub(super) fn demand(&self) -> Demand<'_> {
         Demand {
             session: &self.id,
-            memory: self.least_memory,
+            memory: if self.uses_script { self.least_memory.1 } else { self.least_memory.0 },
             writes_per_day: self.writes_per_day,
             has_script: self.has_script() && !driftless_platform::machine::has_companions(),
         }
@@ -204,6 +211,10 @@ impl Hosted {
     ) -> f64 {
         // Reading a tokenizer leaves tens of megabytes in small blocks, and so does an engine that was released.
         memory::trim();
+        // The resident size, which the limit is checked against, may leave out a GPU's buffers.
+        if let Some(need) = budget::need_of(handle.session).filter(|need| need.has_shared_gpu) {
+            self.least_memory.0 = need.least;
+        }
         let earlier = self.seconds();
         self.began.get_or_insert_with(Instant::now);
         let (control, status, fixed) =
@@ -221,7 +232,7 @@ impl Hosted {
             (self.is_offline(), self.has_script(), self.wants_engine());
         let Some(running) = self.running.as_mut().filter(|running| !running.is_closing) else { return };
         let is_long = self.hold.as_ref().is_some_and(|(_, since)| since.elapsed() >= LONG_PAUSE);
-        let engine_is_wrong = if running.has_engine { is_long } else { wants_engine };
+        let engine_is_wrong = if running.has_engine { is_long || self.is_resizing } else { wants_engine };
         // A restart would end a script's training loop.
         let restarts = !has_script
             && (engine_is_wrong || running.fixed != (self.options.caps, self.options.writes_per_day));
@@ -281,7 +292,10 @@ impl Hosted {
             (None, Some(outcome)) => outcome.as_ref().map_or("failed", |ending| ending_word(*ending)).into(),
             (None, None) if self.running.is_some() => "saving a checkpoint".into(),
             (None, None) => {
-                self.held().filter(|_| self.is_offline()).map_or("reading its files".into(), |wait| wait.what)
+                let offline = self.held().filter(|_| self.is_offline()).map(|wait| wait.what);
+                offline
+                    .or_else(|| preparation::subscribe().borrow().clone())
+                    .unwrap_or_else(|| "reading its files".into())
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Shows the progress of a session that is downloading or loading its files.
+//! Shows the progress of a session that is downloading or loading its files, or preparing its GPU.
 
 use std::time::{Duration, Instant};
 
@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::Foreground;
+use crate::engine::preparation;
 use crate::error::CommandError;
 use crate::session::node::outage_note;
 use crate::terminal::output::{Progress, bytes, duration};
@@ -144,10 +145,26 @@ impl Foreground {
         tokio::pin!(what);
         self.opening = Some(updates.borrow_and_update().clone());
         let (mut progress, mut tick) = (None, tokio::time::interval(super::TICK));
+        let mut gpu = preparation::subscribe();
         let outcome = loop {
+            let is_preparing = !stops && gpu.borrow().is_some() && !self.stopping;
+            // `driftless stop` should not wait minutes for kernels that nothing will use.
+            if is_preparing
+                && !self.waits
+                && self.sessions.values().all(|hosted| hosted.is_ending || !hosted.is_live())
+            {
+                self.stop().await;
+            }
             tokio::select! {
                 result = &mut what => break Ok(result),
-                () = self.signals.next(), if stops => break Err(CommandError::Failed("stopped".into())),
+                () = self.signals.next(), if stops || is_preparing => match stops {
+                    true => break Err(CommandError::Failed("stopped".into())),
+                    false => self.stop().await,
+                },
+                Ok(()) = gpu.changed(), if !stops => {
+                    let state = gpu.borrow_and_update().clone();
+                    state.into_iter().for_each(|state| self.show_preparation(state, &mut progress));
+                }
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 Some(news) = self.inbox.recv() => self.take(news).await,
                 _ = tick.tick() => self.steer().await,
@@ -161,6 +178,15 @@ impl Foreground {
         progress.iter_mut().for_each(Progress::clear);
         self.opening = None;
         outcome
+    }
+
+    /// Shows the progress of a GPU: in the panel of the sessions once there is one, and before that on a line of its own.
+    fn show_preparation(&mut self, state: String, progress: &mut Option<Progress>) {
+        if self.progress.is_hidden() {
+            progress.get_or_insert_with(|| Progress::new(self.output, None)).set(0, None, state);
+        } else {
+            self.draw();
+        }
     }
 
     /// Shows the download progress.

@@ -16,6 +16,7 @@ use crate::daemon::limits::{Limits, Readings, Sensors};
 use crate::daemon::saved;
 use crate::daemon::saved::with_invitation;
 use crate::daemon::settings::{SettingsWithProxy, session_options};
+use crate::engine::budget::{limit_memory, need_of};
 use crate::engine::throttle::limit_cores;
 use crate::error::CommandError;
 use crate::session::node::{SessionOptions, SessionStatus};
@@ -103,7 +104,12 @@ impl Foreground {
 
     /// Stores new limits, and applies them to the sessions.
     pub(super) fn change_limits(&mut self, changes: &Limits) -> Result<(), CommandError> {
+        let before = self.guard.memory();
         self.guard.change(self.node.folder(), changes)?;
+        for (session, hosted) in self.sessions.iter_mut().filter(|_| before != self.guard.memory()) {
+            hosted.is_resizing |=
+                need_of(*session).is_some_and(|need| need.changes_with(before, self.guard.memory()));
+        }
         self.limits.send_replace(self.guard.limits().clone());
         if let Some(name) = &changes.name {
             self.node.set_display_name(&name.to_string());
@@ -134,6 +140,11 @@ impl Foreground {
         if self.readings.has_changed().unwrap_or(false) {
             self.guard.observe(Instant::now(), *self.readings.borrow_and_update());
         }
+        if self.sessions.values().any(|hosted| hosted.is_resizing && hosted.is_live() && !hosted.is_offline())
+        {
+            self.guard.forget_memory();
+        }
+        limit_memory(self.guard.memory());
         self.node.limit_disk(self.guard.disk());
         limit_cores(self.guard.cores().filter(|_| !self.stopping));
         for hosted in self.sessions.values_mut().filter(|hosted| hosted.is_live()) {
@@ -201,10 +212,15 @@ impl Foreground {
                 (true, false) => node.open(session, given).await,
             }
         };
+        let limit = self.guard.memory();
         let handle = self.meanwhile(updates, false, opening).await??;
         let status = handle.status.borrow().clone();
         let hosted = self.sessions.get_mut(&session).ok_or_else(gone)?;
         let earlier = hosted.started(&handle, &options, has_engine);
+        // The limit may have changed while it was loading.
+        let now = self.guard.memory();
+        hosted.is_resizing =
+            now != limit && need_of(session).is_some_and(|need| need.changes_with(limit, now));
         if hosted.is_ending {
             // It was stopped while it was loading.
             handle.command(Command::Stop).await;

@@ -71,9 +71,14 @@ impl Guard {
     pub(crate) fn change(&mut self, folder: &Folder, changes: &Limits) -> Result<(), CommandError> {
         self.limits = changes.store(folder)?;
         if changes.memory.is_some() {
-            self.peak_memory = 0;
+            self.forget_memory();
         }
         Ok(())
+    }
+
+    /// Disregards the memory that was in use so far.
+    pub(crate) fn forget_memory(&mut self) {
+        self.peak_memory = 0;
     }
 
     pub(crate) fn observe(&mut self, at: Instant, readings: Readings) {
@@ -111,6 +116,10 @@ impl Guard {
             .map(|share| share.fraction())
             .filter(|share| *share < 1.0)
             .map(|share| share * cores() as f64)
+    }
+
+    pub(crate) fn memory(&self) -> Option<u64> {
+        bytes_of(&self.limits.memory)
     }
 
     pub(crate) fn disk(&self) -> Option<u64> {

@@ -171,7 +171,9 @@ fn a_working_gpu_passes_with_activations_of_16_bits_and_wide_heads() {
 fn small_gradients_with_the_wrong_sign_are_refused() {
     let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
     let open = |_| Ok(gpu().compiling(|kernel| kernel.source.replace("LN_2 = 0.69", "LN_2 = -0.69")));
-    let refused = GpuEngine::fitting(open, &GPT.into(), options, None).unwrap_err().to_string();
+    let refused = GpuEngine::fitting(open, &GPT.into(), options, None, SharedBudget::UNLIMITED, |_| ())
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("failed its self-test (the gradient of"), "{refused}");
 }
 
@@ -187,7 +189,7 @@ fn a_gpu_whose_matrix_units_are_wrong_trains_without_them() {
         let faulty = cooperative().compiling(move |kernel| kernel.source.replace(right, wrong));
         let engine = GpuEngine::with_fallback(true, |with_units| {
             let open = |_| Ok(if with_units { &faulty } else { gpu() }.with(|_| ()));
-            GpuEngine::fitting(open, &MLP.into(), options, None)
+            GpuEngine::fitting(open, &MLP.into(), options, None, SharedBudget::UNLIMITED, |_| ())
         });
         let said = engine.unwrap().cooperative_matrices();
         assert!(said.starts_with("not used") && said.contains("a matrix product differs"), "{wrong}: {said}");
@@ -197,7 +199,15 @@ fn a_gpu_whose_matrix_units_are_wrong_trains_without_them() {
 #[test]
 fn a_gpu_that_goes_wrong_during_training_is_lost() {
     let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
-    let mut engine = GpuEngine::fitting(|_| Ok(gpu().with(|_| ())), &MLP.into(), options, None).unwrap();
+    let mut engine = GpuEngine::fitting(
+        |_| Ok(gpu().with(|_| ())),
+        &MLP.into(),
+        options,
+        None,
+        SharedBudget::UNLIMITED,
+        |_| (),
+    )
+    .unwrap();
     let batch = Batch::Rows { features: &[0.5; 13], labels: &[1] };
     engine.monitor.as_mut().unwrap().due = Instant::now();
     engine.begin_step(batch, 1e-3).unwrap();

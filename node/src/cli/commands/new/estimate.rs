@@ -9,9 +9,12 @@ use driftless_protocol::planner::{
 use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::forecast;
+use crate::creation::outlook::shows_details;
 use crate::creation::request::Request;
 use crate::creation::source::Source;
+use crate::daemon::limits::memory_limit;
 use crate::daemon::settings::Config;
+use crate::engine::budget::Budget;
 use crate::engine::{shape_of, total_memory};
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
@@ -36,7 +39,13 @@ pub(super) fn check(
         ..peers.circumstances(manifest)
     };
     let (around, likely) = (circumstances(request.peers), request.likely_peers());
-    let costs = short(manifest, &plan(manifest, &circumstances(likely)), likely.count(), dataset_memory);
+    let expected = plan(manifest, &circumstances(likely));
+    let planned = expected.roles.voter.memory.total() + dataset_memory;
+    let need = Budget::under(memory_limit(&config.node.dir)).estimate(manifest, &config.compute, planned);
+    if need.has_shared_gpu && !shows_details(output) {
+        output.note(&format!("note: with its GPU, this peer needs {} of memory", bytes(need.bytes)));
+    }
+    let costs = short(manifest, &expected, likely.count(), need.bytes);
     let limits =
         Limits { memory: total_memory().map(|total| total.saturating_sub(dataset_memory)), disk: None };
     let plan = plan(manifest, &around);
@@ -71,7 +80,7 @@ pub(super) fn check(
     )))
 }
 
-fn short(manifest: &Manifest, plan: &Plan, contributors: u32, dataset_memory: u64) -> String {
+fn short(manifest: &Manifest, plan: &Plan, contributors: u32, memory: u64) -> String {
     let needs = &plan.roles.voter;
     let size = |count: f64| bytes(count as u64);
     format!(
@@ -80,7 +89,7 @@ fn short(manifest: &Manifest, plan: &Plan, contributors: u32, dataset_memory: u6
         size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
         size(needs.bytes.blobs_received * plan.blobs.len() as f64),
         manifest.method.encoding(),
-        bytes(needs.memory.total() + dataset_memory),
+        bytes(memory),
         bytes(needs.disk.total()),
     )
 }
