@@ -5,6 +5,7 @@ use std::process::Command;
 use driftless_compute::TINY_SHAKESPEARE;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
 use driftless_protocol::method::MethodName;
+use driftless_protocol::method::fedcompass::LeastSteps;
 use driftless_sim::random::Random;
 use driftless_sim::scenario::Scenario;
 use driftless_tests::peers::program::{Outcome, path};
@@ -155,6 +156,42 @@ fn assert_repeatable(folder: &TempDir, flags: &str) {
         let (pinned, notes) = printed(folder, &format!("{flags} {repeated}"));
         assert_eq!(settings(&pinned), settings(&usual), "{flags} {repeated}");
         assert!(!notes.contains("may learn little"), "{notes}");
+    }
+}
+
+#[test]
+fn a_method_that_does_not_suit_the_task_gets_a_note() {
+    let folder = inputs();
+    for (method, suited, unsuited) in [
+        ("ef21", "a.csv --model linear", "a.txt --from model"),
+        ("spsa", "a.txt --from model", "a.txt --model gpt:1-2-16-16"),
+        ("co2", "a.txt --model gpt:1-2-16-16", "a.csv --model linear"),
+        ("fedcompass --private", "a.csv --model linear", "a.txt --model gpt:1-2-16-16"),
+    ] {
+        for task in [suited, unsuited] {
+            let (_, notes) = printed(&folder, &format!("--method {method} --data {task}"));
+            assert_eq!(notes.contains("Leave out --method"), task == unsuited, "{method}, {task}: {notes}");
+        }
+    }
+}
+
+#[test]
+fn co2_and_fedcompass_are_adapted_to_late_updates_under_the_newest_rules() {
+    let folder = inputs();
+    for (flags, expected) in [
+        ("co2", (0.008, 0.16, Some(0.5), None)),
+        ("co2 --learning-rate 0.00123", (0.00123, 0.16, Some(0.5), None)),
+        ("co2 --rules 6", (0.004, 0.02, None, None)),
+        ("fedcompass --private --period 20", (0.008, 0.16, Some(0.5), Some((1.0, LeastSteps::Steps(4))))),
+        ("fedcompass --private --rules 6", (0.004, 0.02, None, Some((0.9, LeastSteps::Auto)))),
+    ] {
+        let (new, _) = created(&folder, &format!("--model gpt:1-2-16-16 --method {flags}"));
+        let scheduler = new.method.fedcompass().map(|method| (method.alpha, method.least_steps));
+        assert_eq!(
+            (new.training.learning_rate, new.init_scale, new.extensions().beta1, scheduler),
+            expected,
+            "{flags}"
+        );
     }
 }
 

@@ -135,10 +135,15 @@ fn work<'scope>(
         if let Some((remainder, results)) = remainder.zip(results) {
             finish_beside(remainder, results, scope);
         }
-        if let (WorkDone::Trained(losses), Some(step)) = (&done, LEAST_STEP.get()) {
-            std::thread::sleep((*step * losses.len() as u32).saturating_sub(begun.elapsed()));
-        }
-        if let WorkDone::Trained(_) = done {
+        let steps = match &done {
+            WorkDone::Trained(losses) => losses.len() as u32,
+            WorkDone::Measured { .. } => 1,
+            // Other peers may be waiting for the result, so the next step rests for this command too.
+            _ => 0,
+        };
+        if steps > 0 {
+            let least = LEAST_STEP.get().map_or(Duration::ZERO, |step| *step * steps);
+            std::thread::sleep(least.saturating_sub(begun.elapsed()));
             burst.rest();
         }
         if answers.blocking_send(Input::WorkDone(done)).is_err() {

@@ -13,7 +13,7 @@ use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Span;
 use crate::method::masking;
-use crate::method::one_byte::Opening;
+use crate::method::one_byte::{Opening, StepRule};
 use crate::model::Model;
 use crate::model::genesis::genesis_outer;
 use crate::model::layout::Layout;
@@ -236,6 +236,12 @@ impl Charter {
             tokens: u64::from(self.manifest.training.batch) * self.tokens_per_sample(),
             drawn: selected,
         }
+    }
+
+    /// How the steps of a one-byte method move the parameters.
+    pub(crate) fn step_rule(&self) -> StepRule {
+        let is_flexible = self.features.flexible_steps;
+        StepRule { is_flexible, trusts_members: is_flexible && self.manifest.admission != Admission::Open }
     }
 
     /// Tokens predicted per training sample.

@@ -150,6 +150,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "class_shares",
         "statistics",
         "wide_statistics",
+        "flexible_steps",
         "drift_correction",
         "best_metric",
         "maximize",

@@ -98,6 +98,8 @@ pub struct Extensions {
     pub patience: u16,
     /// Updates also carry their sites' mean gradients, for this many trained values. See [`Manifest::gradients`].
     pub drift_correction: Option<u64>,
+    /// See [`Features::flexible_steps`](super::Features::flexible_steps).
+    pub flexible_steps: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -182,6 +184,7 @@ impl Extensible for Extensions {
             maximize,
             patience,
             drift_correction,
+            flexible_steps,
             #[cfg(test)]
             example,
         } = self;
@@ -220,6 +223,7 @@ impl Extensible for Extensions {
             Field { name: "maximize", since: Version(0, 4, 0), value: maximize },
             Field { name: "patience", since: Version(0, 4, 0), value: patience },
             Field { name: "drift_correction", since: Version(0, 4, 0), value: drift_correction },
+            Field { name: "flexible_steps", since: Version(0, 4, 0), value: flexible_steps },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

@@ -86,6 +86,8 @@ pub struct Features {
     pub invited_readers: bool,
     /// The end and the schedule follow the rows that invited sites report. The manifest's are for epochs of this many samples.
     pub pooled_epochs: Option<u64>,
+    /// A step of SPSA or FZOO takes any number of invited members and grows with them. Only steps that have an effect are counted.
+    pub flexible_steps: bool,
 }
 
 impl Features {
@@ -174,6 +176,7 @@ impl Manifest {
                 .planned_link
                 .filter(|_| self.method.has_periodic_slots() && !self.data.is_private() && !self.is_masked()),
             site_weight,
+            flexible_steps: self.extensions().flexible_steps && self.method.is_lockstep(),
             pooled_epochs: self.pooled_epochs(site_weight),
             full_work,
             full_weights: full_work && !screened,

@@ -72,7 +72,7 @@ pub(super) fn close(
         true => masked::check_close(ground, closing, masks.is_some())?,
         false => ground.check(closing)?,
     };
-    let parts = weigh(charter, ground.control, slot, &closing.counted);
+    let parts = weigh(charter, ground.control, slot, selected.len(), &closing.counted);
     book(charter, control, slot, &selected, &parts, &closing.counted);
     if slot.stream == 0 && charter.manifest.method.trains_on() {
         let counted: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
@@ -204,9 +204,15 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
 }
 
 /// Weight = min(claimed tokens, leased tokens, 2 x the slot's median of those two), where the median is per rank.
-/// With full weights there is no cap.
+/// With full weights there is no cap. With flexible steps, the cap is what a step's quorum of the `selected` members has done.
 /// Stream 0 names the leased samples it used; the other streams train on the same ones, at different times.
-fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counted]) -> Vec<Part> {
+fn weigh(
+    charter: &Charter,
+    control: &ControlPage,
+    slot: Slot,
+    selected: usize,
+    counted: &[Counted],
+) -> Vec<Part> {
     let admitted = |counted: &Counted| {
         let samples = match charter.manifest.data.held() {
             Held::ByEach { .. } => return counted.work.tokens,
@@ -218,6 +224,11 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
     let per_rank = |counted: &Counted| admitted(counted) / ranks(charter, &counted.work);
     let cap = match Mutant::WeighsClaims.lives() || charter.features.full_weights {
         true => u64::MAX,
+        false if charter.features.flexible_steps => {
+            let mut claims: Vec<u64> = counted.iter().map(per_rank).collect();
+            claims.sort_unstable();
+            claims.into_iter().nth_back(charter.step_rule().quorum(selected) - 1).unwrap_or(0)
+        }
         false => twice_the_median(counted.iter().map(per_rank).collect()),
     };
     let by_rows = charter.features.site_weight;

@@ -17,7 +17,7 @@
 //! the outer parameters move by what was signed: `theta <- theta - rate / sqrt(N) * sum decode(byte) z`
 //! in every step, over its N samples in the order of members' keys and samples (`fzoo`: `rate / N`).
 //! Values are clipped to three times the step's median. The learning rate decays linearly to 0 at the
-//! session's token budget.
+//! session's token budget. `StepRule` has what the extension `flexible_steps` changes in this.
 //!
 //! Every term is one f32 addition, so all machines come to the same bits.
 
@@ -42,6 +42,7 @@ pub use audit::Audit;
 pub use direction::{Direction, Directions, Opening};
 pub use estimate::{Estimator, Measurement};
 pub use log::{Log, LogError};
+pub(crate) use step::StepRule;
 
 /// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -119,6 +120,16 @@ impl OneByte {
         need(within(1.0e-6, 1.0, *epsilon), "epsilon", epsilon, "0.000001 to 1")?;
         need(within(0.0, 100.0, *rate) && *rate > 0.0, "rate", rate, "above 0 and at most 100")?;
         need(within(0.0, 1.0, *audit), "audit", audit, "0 to 1")
+    }
+
+    /// How many training steps take as long as measuring one step. A backward pass counts as two forward passes.
+    #[doc(hidden)]
+    pub fn step_cost(&self) -> f64 {
+        let passes = match self.estimator {
+            Estimator::Spsa => 2.0 * f64::from(self.samples),
+            Estimator::Fzoo => f64::from(self.samples) + 1.0,
+        };
+        passes / 3.0
     }
 
     /// The most members that one step lists.

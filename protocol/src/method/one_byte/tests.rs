@@ -166,6 +166,21 @@ fn a_step_of_fewer_than_half_moves_nothing_and_half_do_not_say_how_large_the_oth
 }
 
 #[test]
+fn flexible_steps_grow_with_the_root_of_their_members_and_outlast_the_schedule() {
+    let rule = StepRule { is_flexible: true, trusts_members: true };
+    let moved = |members: u8, counted| {
+        // Only one derivative is not zero, and it is 1.
+        let samples =
+            |member| (PeerKey([member; 32]), if member == 0 { &[64u8, 0][..] } else { &[0, 0][..] });
+        let (listed, mut theta): (Vec<_>, _) = ((0..members).map(samples).collect(), [0.0f32]);
+        let opening = Opening { drawn: 16, counted, ..opening() };
+        numbers(Estimator::Fzoo).step_under(rule, &mut theta, &opening, 0, 0, &listed);
+        theta[0].abs()
+    };
+    assert_eq!([moved(1, 0), moved(4, 0), moved(1, 5000)], [0.25, 0.125, 0.0125]);
+}
+
+#[test]
 fn an_empty_step_moves_nothing() {
     let mut theta = vec![0.25f32; 100];
     numbers(Estimator::Spsa).step(&mut theta, &opening(), 0, 0, &[]);

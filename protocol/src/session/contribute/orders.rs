@@ -176,8 +176,12 @@ impl Contribute {
         stopping: bool,
         catch_up: &CatchUp,
     ) -> bool {
-        if self.orders.is_working() || readiness.replaying {
+        if readiness.replaying {
             return false;
+        }
+        if self.orders.is_working() {
+            let is_due = self.training.holds_up_batch() && !stopping && !cx.is_complete();
+            return is_due && readiness.may_sign() && !readiness.repairing && self.release.hold(cx).is_none();
         }
         if readiness.repairing {
             self.set_waiting(cx, Waiting::Repair);

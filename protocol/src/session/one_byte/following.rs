@@ -28,6 +28,7 @@ impl Stepping {
     ) {
         let Measurement { bytes, loss, .. } = found;
         training.measured();
+        self.own_time = now.since(std::mem::replace(&mut self.measuring_since, now));
         if bytes.is_empty() {
             cx.warn(format!("step {step}: a loss is NaN or infinite, so nothing is sent for this step"));
         } else {
@@ -44,6 +45,18 @@ impl Stepping {
                 self.waits.get_or_insert(now);
             }
             self.send_samples(now, cx, training.batch());
+        }
+    }
+
+    /// Tells the user once if the steps go on without this peer because of its speed.
+    pub(super) fn warn_if_slow(&mut self, cx: &mut Context) {
+        let Some(step) = self.step_time.filter(|step| self.own_time > step.times(2)) else { return };
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let [own, step] = [self.own_time, step].map(|time| time.as_millis() as f64 / 1e3);
+            cx.warn(format!(
+                "few of this peer's samples are counted: it takes {own} s for a step, and the others take {step} s. \
+                 Give it more threads, a higher CPU limit or a GPU, or run `driftless leave`"
+            ));
         }
     }
 
@@ -71,7 +84,7 @@ impl Stepping {
         for (step, bytes) in own {
             position
                 .into_iter()
-                .for_each(|position| self.take_samples(now, open_batch, step, position, bytes.clone()));
+                .for_each(|position| self.take_samples(now, batch, step, position, bytes.clone()));
         }
         if let (Some(step), Some(sequencer)) = (last, sequencer) {
             self.sent = Some((step, now));
@@ -95,9 +108,8 @@ impl Stepping {
         }
         let Some(batch) = training.batch_mut() else { return };
         if batch.push(step, listed, bytes) {
-            let next = batch.listed();
             self.note_sequencer(training, from);
-            self.note_list(now, cx, training.batch(), slots, next);
+            self.note_list(now, cx, training, slots);
         } else if step > batch.listed() {
             // A list is missing, so ask the sequencer soon.
             self.sent.take_if(|(_, at)| now >= *at + ANSWER_INTERVAL);

@@ -2,8 +2,8 @@
 //! the others measure, send and follow.
 //!
 //! The reachable voters take turns as sequencer, one batch each. The sequencer lists a step once all
-//! awaited members have sent their samples, or the first samples have waited long enough. It does not
-//! wait for an omitted member again until it hears from it. If no list arrives, the batch ends early,
+//! awaited members have sent their samples, or the first samples have waited long enough (`waits.rs`). It does not
+//! wait for an omitted member again until that is in time for a step. If no list arrives, the batch ends early,
 //! and the listed steps are signed and counted.
 //!
 //! Samples and lists are control-plane messages, which are not lost while a connection lasts.
@@ -11,6 +11,7 @@
 pub(super) mod auditing;
 mod following;
 mod ordering;
+mod waits;
 
 use std::collections::BTreeMap;
 
@@ -29,35 +30,26 @@ use crate::basics::time::{Span, Time};
 use crate::method::OneByte;
 use auditing::{Doubts, begin_audits};
 use batch::Batch;
+use waits::{Arrival, MAX_SLOWDOWN, MIN_INTERVAL};
 
 /// The largest number of lists in one answer.
 const LISTS_PER_ANSWER: u32 = 64;
-/// Samples wait for the other members' for this multiple of the recent step time.
-const WAIT_FACTOR: u64 = 4;
 /// The shortest interval between two answers to one member.
 const ANSWER_INTERVAL: Span = Span::millis(250);
 /// Unlisted samples are resent after the recent step time, but no sooner than this.
 const SEND_AGAIN: Span = Span::millis(500);
 /// The longest interval at which unlisted samples are resent.
 const SEND_AGAIN_MOST: Span = Span::seconds(5);
-/// A batch ends if this peer waits for a list for this long, or for eight recent step times if that is
-/// longer.
+/// A batch ends if this peer waits for a list for this long, ...
 const STALLED: Span = Span::seconds(10);
-/// The upper bound on that wait.
-const STALLED_MOST: Span = Span::seconds(120);
+/// ... for this many recent step times, ...
+const STALLED_STEPS: u64 = 8;
+/// ... and for this many of its own, which is longer than the sequencer waits for a member.
+const STALLED_OWN_STEPS: u64 = MAX_SLOWDOWN + 4;
 /// Lists that come sooner after the one before were not waited for.
 const BURST: Span = Span::millis(5);
 /// This many consecutive steps without a finite loss stop training.
 const UNSOUND: u32 = 3;
-/// The shortest interval between two lists, because no peer accepts more than 200 messages per second
-/// from another (`network`: `control/rate`).
-const SHORTEST_STEP: Span = Span::millis(10);
-/// The shortest time that samples wait for the other members'.
-const SHORTEST: Span = Span::millis(200);
-/// The longest time that samples wait for the other members'.
-const LONGEST: Span = Span::seconds(2);
-/// The extra wait in a batch's first step, since a block does not reach all peers at once.
-const OPENING: Span = Span::seconds(1);
 
 /// This peer's state for sequencing and following a batch.
 #[derive(Debug, Default)]
@@ -65,26 +57,36 @@ pub(super) struct Stepping {
     /// How many sequencers were skipped in this batch because they sent no list.
     passed_over: usize,
     /// Samples that are not listed yet, by step and index among the selected members.
-    waiting: BTreeMap<(u32, usize), Vec<u8>>,
-    /// Since when the first samples of the next step have waited.
-    since: Option<Time>,
+    waiting: BTreeMap<(u32, usize), (Vec<u8>, Arrival)>,
+    /// When each member's latest samples arrived, by its index.
+    heard: BTreeMap<usize, Time>,
+    /// The members that were omitted from most steps of the last batch.
+    slow: Vec<PeerKey>,
     /// When each member that asked for lists was last answered, by its index.
     answered: BTreeMap<usize, Time>,
     /// The peer that this sequencer asked for the lists that it lacks.
     asked: Option<PeerKey>,
-    /// A bitmap of the members that were omitted from a list and have sent nothing since.
+    /// A bitmap of the members that were omitted from this sequencer's last list.
     left_out: u64,
     /// When own samples were sent last, and of which step.
     sent: Option<(u32, Time)>,
-    /// When the last list came.
-    progress: Option<Time>,
+    /// When each list came.
+    listed_at: Vec<Time>,
     /// Since when this peer can measure nothing before a list comes.
     waits: Option<Time>,
     /// Steps in a row in which a loss was not finite.
     unsound: u32,
-    /// When this peer made its last list.
-    last: Option<Time>,
+    /// When this peer may make its next list.
+    next_list: Option<Time>,
     opened: Time,
+    /// Whether the session was paused, or waited for members, at the last block.
+    was_held: bool,
+    /// Since when this peer could measure its next step.
+    measuring_since: Time,
+    /// How long it took to measure its last one.
+    own_time: Span,
+    /// Whether it has warned that it is too slow.
+    has_warned: bool,
     /// How long a step took lately.
     step_time: Option<Span>,
     /// The sequencer of the last list.
@@ -94,16 +96,21 @@ pub(super) struct Stepping {
 }
 
 impl Stepping {
-    /// Starts a new batch.
-    pub fn begin(&mut self, now: Time) {
-        let (step_time, unsound) = (self.step_time, self.unsound);
-        let doubts = std::mem::take(&mut self.doubts);
-        *self = Stepping { opened: now, step_time, unsound, doubts, ..Stepping::default() };
+    /// Starts a new batch. A slow peer `is_busy` with a step of the last one.
+    fn begin(&mut self, now: Time, is_busy: bool) {
+        let Stepping { step_time, own_time, measuring_since, has_warned, unsound, doubts, .. } =
+            std::mem::take(self);
+        *self = Stepping { step_time, own_time, has_warned, unsound, doubts, ..Stepping::default() };
+        (self.opened, self.measuring_since) = (now, if is_busy { measuring_since } else { now });
     }
 
     pub fn holdings(&self, method: Option<&OneByte>, selected: usize, to: Tell<'_>) {
         self.doubts.holdings(to);
         report_size(to, "members notified of lists", self.answered.len(), selected);
+        report_size(to, "members that sent samples", self.heard.len(), selected);
+        report_size(to, "members that were too slow", self.slow.len(), OneByte::MAX_LISTED.into());
+        let steps = method.map_or(0, |method| method.batch_steps as usize);
+        report_size(to, "times of lists", self.listed_at.len(), steps);
         let ahead = |method: &OneByte| selected * (method.staleness + 1) as usize;
         let most = method.map_or(0, ahead);
         report_size(to, "samples that are not listed", self.waiting.len(), most);
@@ -112,10 +119,10 @@ impl Stepping {
     /// A list of the step before the `next` came, or was made.
     fn listed(&mut self, now: Time, next: u32) {
         if next > 1
-            && let Some(last) = self.progress
+            && let Some(&last) = self.listed_at.last()
         {
             // Waiting for a missing list says nothing about the others' speed.
-            let most = self.step_time.map_or(STALLED_MOST, |time| time.times(2).max(SHORTEST_STEP));
+            let most = self.step_time.map_or(Span(u64::MAX), |time| time.times(2).max(MIN_INTERVAL));
             let took = now.since(last).min(most);
             if took < BURST {
                 return self.next_step(now, next);
@@ -126,67 +133,76 @@ impl Stepping {
     }
 
     fn next_step(&mut self, now: Time, next: u32) {
-        self.progress = Some(now);
-        self.since = None;
+        self.listed_at.resize(next as usize, now);
         self.waiting.retain(|(step, _), _| *step >= next);
     }
 
-    /// When the next list may follow.
-    fn next_list(&self) -> Option<Time> {
-        self.last.map(|last| last + SHORTEST_STEP)
-    }
-
-    fn timeout(&self, step: u32) -> Span {
-        let some = self.step_time.map_or(LONGEST, |time| time.times(WAIT_FACTOR).clamp(SHORTEST, LONGEST));
-        if step == 0 { some + OPENING } else { some }
+    /// When the last list came, or else when the batch began.
+    fn progress(&self) -> Time {
+        self.listed_at.last().copied().unwrap_or(self.opened)
     }
 
     fn send_again(&self) -> Span {
-        self.step_time.map_or(SEND_AGAIN, |time| time.clamp(SEND_AGAIN, SEND_AGAIN_MOST))
+        self.step_time.unwrap_or(self.own_time).clamp(SEND_AGAIN, SEND_AGAIN_MOST)
     }
 
-    fn stalled_after(&self) -> Span {
-        self.step_time.map_or(STALLED, |time| time.times(2 * WAIT_FACTOR).clamp(STALLED, STALLED_MOST))
+    fn stalled_after(&self, cx: &Context) -> Span {
+        let steps = self.step_time.unwrap_or_default().times(STALLED_STEPS);
+        let most = Span(cx.charter.manifest.deadline.maximum.0 / 8 * 5);
+        steps.max(self.own_time.times(STALLED_OWN_STEPS)).min(most).max(STALLED)
     }
 
     /// Begins the batch of the open slot, where the method has batches.
-    pub fn begin_batch(&mut self, now: Time, cx: &Context, training: &mut Training, slots: &mut Slots) {
+    pub fn begin_batch(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
         let Some(method) = cx.charter.manifest.method.one_byte().cloned() else { return };
         let slot = Slot { stream: 0, ordinal: cx.state.control.closed[0] };
-        let selected = cx.ground().drawn(slot.ordinal);
-        if let Some(batch) = training.batch_mut().filter(|batch| batch.slot == slot) {
-            if batch.drawn() != selected {
-                // A member left, so a peer that comes back now would read the lists' indices
-                // differently.
-                batch.end();
-            }
-            return;
+        let (selected, is_held) =
+            (cx.ground().drawn(slot.ordinal), !cx.charter.has_open_slots(&cx.state.control));
+        let was_held = std::mem::replace(&mut self.was_held, is_held);
+        match training.batch_mut().filter(|batch| batch.slot == slot) {
+            Some(batch) if batch.listed() == 0 && (was_held || batch.drawn() != selected) => {}
+            // A member left, so a peer that comes back now would read the lists' indices differently.
+            Some(batch) if batch.drawn() != selected => return batch.end(),
+            Some(_) => return,
+            None => self.note_unfinished(now, cx, training.batch(), slots),
         }
-        self.note_unfinished(now, cx, training.batch(), slots);
+        let slow = training.batch().map(Batch::mostly_omitted).unwrap_or_default();
+        let is_slow = slow.contains(&cx.me) && training.halted().is_none();
+        if is_slow {
+            self.warn_if_slow(cx);
+        }
         let opening = cx.charter.opening(&cx.state, slot, selected.len());
         let audits = begin_audits(cx, slot, &method);
         let batch = Batch::new(slot, opening, method, selected, cx.me, audits);
         training.begin_batch(batch);
-        self.begin(now);
+        self.begin(now, is_slow);
+        (self.slow, self.was_held) = (slow, is_held);
         self.dispute_distrusted(slots, slot);
     }
 
-    /// Handles a new list, and updates the estimate of the batch's duration, which voters need before it
-    /// ends.
-    fn note_list(
-        &mut self,
-        now: Time,
-        cx: &Context,
-        open_batch: Option<&Batch>,
-        slots: &mut Slots,
-        next: u32,
-    ) {
-        self.listed(now, next);
-        let steps = u64::from(cx.charter.manifest.method.period());
-        let due = open_batch.is_some_and(|batch| batch.due().is_some());
-        self.waits = if due { None } else { Some(now) };
-        let batch = self.step_time.map(|step| step.times(steps));
-        batch.into_iter().for_each(|span| slots.set_own_slot_time(span));
+    /// Handles a new list. Voters learn from it whose contributions to expect, and when.
+    fn note_list(&mut self, now: Time, cx: &Context, training: &mut Training, slots: &mut Slots) {
+        let Some(batch) = training.batch_mut() else { return };
+        self.listed(now, batch.listed());
+        if cx.charter.features.flexible_steps && is_last_step(cx, batch) {
+            batch.cut_short();
+        }
+        if self.waits.is_some() {
+            self.measuring_since = now;
+        }
+        self.waits = batch.due().is_none().then_some(now);
+        if let Some(step) = self.step_time {
+            let steps = cx.charter.manifest.method.period();
+            let rest = step.times(steps.saturating_sub(batch.listed()).into());
+            slots.set_own_slot_time(step.times(steps.into()).max(now.since(self.opened) + rest));
+        }
+        let (ever, latest) = batch.attendance();
+        for (position, key) in batch.drawn().iter().enumerate() {
+            let is_active = latest >> position & 1 == 1 && (*key == cx.me || cx.connected.contains(key));
+            if is_active || ever >> position & 1 == 0 {
+                slots.set_awaited(batch.slot, *key, is_active);
+            }
+        }
     }
 
     /// The last batch's slot closed before it was over: it takes longer than that.
@@ -201,10 +217,13 @@ impl Stepping {
         slots.set_own_slot_time(span);
     }
 
-    /// A peer connected. If it is the sequencer, it may have missed this peer's samples.
+    /// A peer connected. If it is the sequencer, it may have missed this peer's samples. It sends its own again, unless it has
+    /// lost them in a restart.
     pub fn sends_again(&mut self, cx: &Context, open_batch: Option<&Batch>, peer: &PeerKey) {
         let orders = open_batch.is_some_and(|batch| self.sequencer(cx, batch) == Some(*peer));
         self.sent.take_if(|_| orders);
+        let position = open_batch.and_then(|batch| batch.drawn().binary_search(peer).ok());
+        self.waiting.retain(|(_, of), _| Some(*of) != position);
     }
 
     /// The batch's sequencer, as far as this peer knows.
@@ -221,8 +240,7 @@ impl Stepping {
     /// arriving, and a member asks it to.
     fn orders(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
         let apart = batch.drawn().binary_search(&cx.me).is_err();
-        let last = self.progress.unwrap_or(self.opened);
-        let asked = apart && now >= last + self.stalled_after();
+        let asked = apart && now >= self.progress() + self.stalled_after(cx);
         cx.is_voter() && (asked || self.sequencer(cx, batch) == Some(cx.me))
     }
 
@@ -279,16 +297,16 @@ impl Stepping {
     fn stall(&self, cx: &Context, open_batch: Option<&Batch>) -> Option<Time> {
         let batch = open_batch.filter(|batch| !batch.is_over())?;
         batch.drawn().binary_search(&cx.me).ok()?;
-        Some(self.waits? + self.stalled_after())
+        Some(self.waits? + self.stalled_after(cx))
     }
 
     /// When something about the batch is due.
     pub fn timeouts(&self, cx: &Context, open_batch: Option<&Batch>) -> impl Iterator<Item = Time> + use<> {
         let batch = open_batch.filter(|batch| !batch.is_full());
-        let timeout = batch.and_then(|batch| self.waits_until(batch));
+        let timeout = batch.and_then(|batch| self.waits_until(cx, batch));
         let unlisted = batch.is_some_and(|batch| batch.unlisted().next().is_some());
         let again = self.sent.filter(|_| unlisted).map(|(_, at)| at + self.send_again());
-        let next = self.next_list().filter(|_| batch.is_some());
+        let next = self.next_list.filter(|_| batch.is_some());
         timeout
             .into_iter()
             .chain(next)
@@ -327,4 +345,13 @@ impl Stepping {
         let (base, payload) = (cx.ground().base(slot), Payload::Blob { root, length });
         Some(sign(cx, Announcement { slot, base, payload, work }, Vec::new()))
     }
+}
+
+/// Whether further steps would be in vain: the session has all its tokens, or too few members are left to move the parameters.
+fn is_last_step(cx: &Context, batch: &Batch) -> bool {
+    let steps = if cx.charter.counts_rounds() { batch.listed().into() } else { batch.member_steps() };
+    let tokens = batch.opening.counted.saturating_add(steps.saturating_mul(batch.opening.tokens));
+    let (_, latest) = batch.attendance();
+    cx.charter.stop_at(&cx.state.control).is_some_and(|end| tokens >= end)
+        || (latest.count_ones() as usize) < cx.charter.step_rule().quorum(batch.drawn().len())
 }

@@ -2,29 +2,30 @@
 //! members.
 
 use super::batch::{Batch, List};
-use super::{ANSWER_INTERVAL, LISTS_PER_ANSWER, Stepping, WAIT_FACTOR};
+use super::waits::{Arrival, MIN_INTERVAL, OpenStep, sending_time};
+use super::{ANSWER_INTERVAL, LISTS_PER_ANSWER, Stepping};
 use crate::agreed::block::Slot;
+use crate::agreed::manifest::Admission;
 use crate::basics::identity::PeerKey;
-use crate::basics::time::Time;
+use crate::basics::time::{Span, Time};
 use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
 use crate::session::contribute::training::Training;
 use crate::session::message::Message;
 
+/// The extra wait in a batch's first step, since a block does not reach all peers at once.
+const OPENING: Span = Span::seconds(1);
+/// That wait before any step has been timed, while engines may still be starting.
+const FIRST_OPENING: Span = Span::seconds(3);
+
 impl Stepping {
-    pub fn take_samples(
-        &mut self,
-        now: Time,
-        open_batch: Option<&Batch>,
-        step: u32,
-        position: usize,
-        bytes: Vec<u8>,
-    ) {
-        if open_batch.is_some_and(|batch| batch.listed() == step) {
-            self.left_out &= !(1 << position);
-        }
-        self.waiting.entry((step, position)).or_insert(bytes);
-        self.since.get_or_insert(now);
+    /// Keeps a member's samples until their step is listed.
+    pub fn take_samples(&mut self, now: Time, batch: &Batch, step: u32, position: usize, bytes: Vec<u8>) {
+        self.waiting.entry((step, position)).or_insert_with(|| {
+            let needed = batch.list_before(step).and_then(|list| self.listed_at.get(list as usize));
+            let began = self.heard.insert(position, now).max(needed.copied()).unwrap_or(self.opened);
+            (bytes, Arrival { at: now, took: now.since(began) })
+        });
     }
 
     /// Handles a member's samples of a step.
@@ -74,40 +75,50 @@ impl Stepping {
                 self.asked = Some(from);
                 cx.send(vec![from], Message::Samples { slot, step: listed, bytes: vec![0; bytes.len()] });
             }
-            self.take_samples(now, open_batch, step, position, bytes);
+            self.take_samples(now, batch, step, position, bytes);
         }
     }
 
     /// How long the samples of the next step that are here wait for others.
-    pub fn waits_until(&self, batch: &Batch) -> Option<Time> {
-        let (here, timeout) = (self.samples_here(batch.listed()), self.timeout(batch.listed()));
-        // A step with fewer than half of the members is skipped, so wait longer. The wait is still
-        // bounded, or absent members would never be dropped.
-        let timeout = if 2 * here < batch.drawn().len() { timeout.times(WAIT_FACTOR) } else { timeout };
-        self.since.filter(|_| here > 0).map(|since| since + timeout)
-    }
-
-    /// Members whose samples of a step wait to be listed.
-    fn samples_here(&self, step: u32) -> usize {
-        self.waiting.range((step, 0)..(step + 1, 0)).count()
-    }
-
-    /// Whether all samples of the next step are here that are waited for.
-    pub fn is_step_ready(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
-        let step = batch.listed();
-        let here = |position: usize| self.waiting.contains_key(&(step, position));
-        let awaited = |(position, key): (usize, &PeerKey)| {
-            let left_out = self.left_out >> position & 1 == 1;
-            !left_out && (*key == cx.me || cx.connected.contains(key))
+    pub fn waits_until(&self, cx: &Context, batch: &Batch) -> Option<Time> {
+        let (manifest, next) = (&cx.charter.manifest, batch.listed());
+        let arrivals = self.waiting.range((next, 0)..(next + 1, 0)).map(|(_, (_, arrival))| *arrival);
+        let (arrivals, missing): (Vec<Arrival>, _) = (arrivals.collect(), self.missing(cx, batch));
+        let first = arrivals.iter().map(|arrival| arrival.at).min()?;
+        if missing.is_empty() {
+            return Some(first);
+        }
+        // No other member has an invited site's data.
+        let is_needed = manifest.data.is_private() && manifest.admission != Admission::Open
+            || arrivals.len() < cx.charter.step_rule().quorum(batch.drawn().len());
+        let opening = match next == 0 && (is_needed || missing.iter().any(|key| !self.slow.contains(key))) {
+            true => self.step_time.map_or(FIRST_OPENING, |_| OPENING),
+            false => Span::ZERO,
         };
-        let all = batch
-            .drawn()
-            .iter()
-            .enumerate()
-            .filter(|member| awaited(*member))
-            .all(|(position, _)| here(position));
-        let waited = self.waits_until(batch).is_some_and(|until| now >= until);
-        self.samples_here(step) > 0 && (all || waited) && self.next_list().is_none_or(|next| now >= next)
+        let runs_ahead = manifest.method.one_byte()?.staleness > 0;
+        let step = OpenStep { began: self.progress(), arrivals, missing: missing.len(), opening, runs_ahead };
+        let until = if is_needed {
+            step.needed_until(self.step_time.unwrap_or_default())
+        } else {
+            step.worth_until()
+        };
+        Some(until?.min(first.max(step.began) + Span(manifest.deadline.maximum.0 / 2)))
+    }
+
+    /// The members whose samples of the next step are waited for.
+    fn missing(&self, cx: &Context, batch: &Batch) -> Vec<PeerKey> {
+        let is_missing = |(position, key): &(usize, PeerKey)| {
+            self.left_out >> position & 1 == 0
+                && (*key == cx.me || cx.connected.contains(key))
+                && !self.waiting.contains_key(&(batch.listed(), *position))
+        };
+        batch.drawn().iter().copied().enumerate().filter(is_missing).map(|(_, key)| key).collect()
+    }
+
+    /// Whether the next step has waited long enough.
+    pub fn is_step_ready(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
+        self.next_list.is_none_or(|next| now >= next)
+            && self.waits_until(cx, batch).is_some_and(|until| now >= until)
     }
 
     /// Lists the next step and sends the list to all members.
@@ -116,11 +127,12 @@ impl Stepping {
         let (slot, step) = (batch.slot, batch.listed());
         let (mut listed, mut bytes) = (0u64, Vec::new());
         for position in 0..batch.drawn().len() {
-            if let Some(samples) = self.waiting.get(&(step, position)) {
+            if let Some((samples, _)) = self.waiting.get(&(step, position)) {
                 listed |= 1 << position;
                 bytes.extend_from_slice(samples);
             }
         }
+        let samples = bytes.len();
         if !batch.push(step, listed, bytes) {
             return;
         }
@@ -135,14 +147,14 @@ impl Stepping {
                 messages.push((to, Message::List { slot, step, listed: list.listed, bytes: list.bytes }));
             }
         }
+        // A peer whose bandwidth limits are below `slowest_link` does not train, so this keeps within every member's.
+        let sending = sending_time(samples, messages.len(), cx.charter.manifest.slowest_link);
+        let interval = if cx.charter.features.flexible_steps { sending } else { Span::ZERO };
+        self.next_list = Some(now + interval.max(MIN_INTERVAL));
         messages.into_iter().for_each(|(to, message)| cx.send(vec![to], message));
         let all = u64::MAX >> (64 - selected.len().clamp(1, 64));
         self.left_out = all & !listed;
-        self.last = Some(now);
         self.asked = None;
-        let next = training.batch().map_or(step + 1, Batch::listed);
-        self.note_list(now, cx, training.batch(), slots, next);
-        // Of later steps some may be here already.
-        self.since = (!self.waiting.is_empty()).then_some(now);
+        self.note_list(now, cx, training, slots);
     }
 }

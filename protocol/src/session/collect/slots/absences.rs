@@ -145,6 +145,16 @@ impl Slots {
         }
     }
 
+    /// Records whether the lists of a batch of steps promise a contribution from a selected member.
+    pub(in crate::session) fn set_awaited(&mut self, slot: Slot, member: PeerKey, is_awaited: bool) {
+        let Some(open) = self.open.get_mut(&slot) else { return };
+        if is_awaited {
+            open.excused.remove(&member);
+        } else {
+            open.excused.insert(member);
+        }
+    }
+
     /// Records that a peer lost its work in progress.
     pub fn began_anew(&mut self, peer: PeerKey) {
         if self.behind.len() < MAX_GONE {

@@ -60,7 +60,8 @@ impl Training {
 
     pub(super) fn next_in_batch(&mut self, state: &State) -> Next {
         let Some(batch) = &mut self.batch else { return Next::Wait(Waiting::Turn) };
-        if self.finish_at.is_some() {
+        // A pause may outlast the slot, so the listed samples are signed first.
+        if self.finish_at.is_some() || self.paused && !batch.log().is_empty() {
             batch.end();
         }
         if let Some(why) = self.stopped {
@@ -86,6 +87,17 @@ impl Training {
             Some(step) => self.measure_step(step),
             None => Next::Wait(Waiting::Certificate),
         }
+    }
+
+    /// Whether the batch has ended without this peer, and the others wait for it to sign its earlier steps.
+    pub(in crate::session) fn holds_up_batch(&self) -> bool {
+        let is_due = |batch: &Batch| {
+            batch.is_over() && batch.is_left_out() && self.drawn.contains(&batch.slot.ordinal)
+        };
+        self.batch.as_ref().is_some_and(is_due)
+            && self.member
+            && self.streams[0].in_flight.is_empty()
+            && !self.has_no_samples()
     }
 
     /// Whether nothing of a batch is left to be contributed before leaving.

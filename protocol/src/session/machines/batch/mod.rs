@@ -52,6 +52,8 @@ pub struct Batch {
     next: u32,
     /// This peer measures nothing more.
     ended: bool,
+    /// No further step is listed.
+    is_cut_short: bool,
     audits: Audits,
 }
 
@@ -77,6 +79,7 @@ impl Batch {
             own: BTreeMap::new(),
             next: 0,
             ended: false,
+            is_cut_short: false,
             audits,
         }
     }
@@ -93,7 +96,40 @@ impl Batch {
 
     /// Whether all steps are listed.
     pub fn is_full(&self) -> bool {
-        self.listed() >= self.method.batch_steps
+        self.is_cut_short || self.listed() >= self.method.batch_steps
+    }
+
+    /// Makes the latest list the last one.
+    pub(crate) fn cut_short(&mut self) {
+        self.is_cut_short = true;
+    }
+
+    /// The bitmaps of the members that are in any list, and in the latest.
+    pub(crate) fn attendance(&self) -> (u64, u64) {
+        self.lists.iter().fold((0, 0), |(ever, _), list| (ever | list.listed, list.listed))
+    }
+
+    /// The listed steps of all members together.
+    pub(crate) fn member_steps(&self) -> u64 {
+        self.lists.iter().map(|list| u64::from(list.listed.count_ones())).sum()
+    }
+
+    /// The members that are in fewer than a quarter of the lists.
+    pub(crate) fn mostly_omitted(&self) -> Vec<PeerKey> {
+        let steps =
+            |position: usize| self.lists.iter().filter(|list| list.listed >> position & 1 == 1).count();
+        let positions = (0..self.drawn.len()).filter(|position| 4 * steps(*position) < self.lists.len());
+        positions.map(|position| self.drawn[position]).collect()
+    }
+
+    /// Whether this peer is selected, and missing from the latest list.
+    pub(crate) fn is_left_out(&self) -> bool {
+        self.me.zip(self.lists.last()).is_some_and(|(me, list)| list.listed >> me & 1 == 0)
+    }
+
+    /// The last list that a member needs before it can measure a step.
+    pub(crate) fn list_before(&self, step: u32) -> Option<u32> {
+        step.checked_sub(self.method.staleness + 1)
     }
 
     /// Whether this peer measures nothing more.
@@ -106,9 +142,12 @@ impl Batch {
         self.ended = true;
     }
 
-    /// The step that this peer may measure now. It skips steps that were listed without it.
+    /// The step that this peer may measure now. It skips steps that were listed without it, and then also the one that the others
+    /// are measuring, for which it would be late again.
     pub fn due(&self) -> Option<u32> {
-        let step = self.next.max(self.listed());
+        let skips =
+            self.is_left_out() && self.method.staleness > 0 && self.listed() + 1 < self.method.batch_steps;
+        let step = self.next.max(self.listed() + u32::from(skips));
         let fresh = step <= self.listed().saturating_add(self.method.staleness);
         (self.me.is_some() && !self.is_over() && fresh && step < self.method.batch_steps).then_some(step)
     }
@@ -127,7 +166,13 @@ impl Batch {
         }
         self.next = step + 1;
         let me = self.me;
-        let others = self.drawn.iter().enumerate().filter(|(position, _)| Some(*position) != me);
+        // A member that was in no list so far is too slow or absent, so there is nothing to compare an audit with.
+        let active = if self.lists.is_empty() { u64::MAX } else { self.attendance().0 };
+        let others = self
+            .drawn
+            .iter()
+            .enumerate()
+            .filter(|(position, _)| Some(*position) != me && active >> position & 1 == 1);
         self.audits.reached(step, others.map(|(_, key)| key));
         if bytes.len() == usize::from(self.method.samples) {
             self.own.insert(step, bytes);
@@ -320,8 +365,9 @@ mod tests {
         assert_eq!((batch.due(), unlisted(&batch)), (Some(2), vec![1]));
         let step = vec![(key(1), vec![10, 11]), (key(2), vec![20, 21])];
         assert_eq!((batch.behind(2, 0), batch.behind(2, 1)), (vec![step], vec![]));
-        // The lists continue without it, so it measures at their step.
-        assert!(batch.push(1, 0b100, vec![30, 31]) && batch.push(2, 0b100, vec![32, 33]));
+        // The lists continue without it, so it measures ahead of them.
+        assert!(batch.push(1, 0b100, vec![30, 31]) && batch.due() == Some(3));
+        assert!(batch.push(2, 0b100, vec![32, 33]));
         assert_eq!((batch.due(), batch.behind(3, 1).len()), (Some(3), 1));
         assert!(batch.push(3, 0b100, vec![34, 35]) && batch.is_over());
         assert_eq!((batch.log().len(), batch.log().at(0)), (1, Some(&[20, 21][..])));

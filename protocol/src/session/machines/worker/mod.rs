@@ -119,7 +119,7 @@ impl<E: Engine> Worker<E> {
             ranges,
             statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
             sent: VecDeque::new(),
-            speculation: Speculation::default(),
+            speculation: Speculation::new(charter.step_rule()),
             gradients: Gradients::of(&charter.manifest),
             steps,
         })

@@ -3,13 +3,13 @@
 use super::{Engine, EngineFailure, Perturbation, Samples, WorkDone, Worker};
 use crate::agreed::state::Array;
 use crate::basics::identity::PeerKey;
-use crate::method::one_byte::Opening;
+use crate::method::one_byte::{Opening, StepRule};
 use crate::session::machines::batch::Step;
 
 /// Theta for a one-byte method: the outer parameters with the batch's lists applied. The engine has the
 /// same values.
-#[derive(Default)]
 pub(super) struct Speculation {
+    rule: StepRule,
     theta: Vec<f32>,
     /// The number of steps applied.
     steps: u32,
@@ -17,11 +17,17 @@ pub(super) struct Speculation {
     done: u64,
 }
 
+impl Speculation {
+    pub(super) fn new(rule: StepRule) -> Speculation {
+        Speculation { rule, theta: Vec::new(), steps: 0, done: 0 }
+    }
+}
+
 impl<E: Engine> Worker<E> {
     pub(super) fn begin_speculation(&mut self, outer: &[Array]) {
         if self.method.is_lockstep() {
             let theta = outer.first().map(Array::to_vec).unwrap_or_default();
-            self.speculation = Speculation { theta, steps: 0, done: 0 };
+            self.speculation = Speculation { theta, ..Speculation::new(self.speculation.rule) };
         }
     }
 
@@ -30,7 +36,7 @@ impl<E: Engine> Worker<E> {
         let ahead = &mut self.speculation;
         for list in lists {
             let listed: Vec<(PeerKey, &[u8])> = list.iter().map(|(key, bytes)| (*key, &bytes[..])).collect();
-            method.step(&mut ahead.theta, opening, ahead.steps, ahead.done, &listed);
+            method.step_under(ahead.rule, &mut ahead.theta, opening, ahead.steps, ahead.done, &listed);
             ahead.steps += 1;
             ahead.done += listed.len() as u64;
         }
