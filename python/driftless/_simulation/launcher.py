@@ -23,6 +23,7 @@ import threading
 import time
 from pathlib import Path
 from typing import Any, NoReturn
+from unittest import mock
 
 import numpy as np
 import torch
@@ -32,6 +33,13 @@ from driftless._simulation import VARIABLE, compressor, entropy, job
 VERSION = 1
 # How long a hung process gets to print its stack.
 _TRACE_SECONDS = 10
+
+
+def _import_for_optimizers() -> None:
+    """Every optimizer imports this module, which takes as long as PyTorch itself."""
+    # Any other way of looking for a GPU would make CUDA unusable after a fork.
+    with contextlib.suppress(ImportError), mock.patch.dict(os.environ, PYTORCH_NVML_BASED_CUDA_CHECK="1"):
+        importlib.import_module("torch._dynamo")
 
 
 class _Child:
@@ -44,9 +52,7 @@ class _Child:
         with open(task["log"], "ab") as log, open(os.devnull, "rb") as nothing:
             if may_fork and sys.platform == "linux":
                 if task["role"] != "compressor":
-                    # Every optimizer imports this, which takes as long as PyTorch itself.
-                    with contextlib.suppress(ImportError):
-                        importlib.import_module("torch._dynamo")
+                    _import_for_optimizers()
                 # The garbage collector would otherwise copy all pages.
                 gc.freeze()
                 self.pid = os.fork()
@@ -164,8 +170,12 @@ def _exit_code_of_job() -> int:
             return stop.code or 0
         print(stop.code, file=sys.stderr)
         return 1
-    except BaseException:
-        sys.excepthook(*sys.exc_info())
+    except BaseException as error:
+        # The traceback begins with the user's code.
+        frames = error.__traceback__
+        while frames and frames.tb_frame.f_code.co_filename != job()["file"]:
+            frames = frames.tb_next
+        sys.excepthook(type(error), error.with_traceback(frames), frames)
         return 1
     return 0
 

@@ -72,8 +72,9 @@ impl Arguments {
     /// As on real machines, the creator votes and the others contribute.
     fn scenario(&self, directory: &Path) -> Value {
         let group = |role: &str, count: u16| json!({ "role": role, "count": count, "step": self.step, "up": self.up.to_string(), "down": self.down.to_string() });
+        let name = Path::new(&self.words[0]).file_name().unwrap_or_default();
         let mut scenario = json!({
-            "name": format!("{} as {} peers", self.words[0], self.peers), "seed": self.seed, "committee": "elected",
+            "name": format!("{} as {} peers", name.display(), self.peers), "seed": self.seed, "committee": "elected",
             "script": { "file": self.words[0], "arguments": self.words[1..], "directory": directory.to_string_lossy() },
             "network": { "latency": "25ms" },
             "peers": [group("voter", 1), group("contributor", self.peers - 1)],

@@ -50,9 +50,8 @@ impl Launcher {
         driftless_platform::set_private_mode(folder.path(), 0o700)?;
         let mut command = Command::new(python);
         command.args(["-u", "-m", "driftless._simulation.launcher"]).arg(folder.path());
-        // The first two make a run repeatable. With the third, imports leave CUDA usable after a fork.
-        let defaults =
-            [("OMP_NUM_THREADS", "1"), ("PYTHONHASHSEED", "0"), ("PYTORCH_NVML_BASED_CUDA_CHECK", "1")];
+        // These make a run repeatable.
+        let defaults = [("OMP_NUM_THREADS", "1"), ("PYTHONHASHSEED", "0")];
         command.envs(defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()));
         command
             .env("PYTHONIOENCODING", "utf-8:backslashreplace")
