@@ -64,6 +64,12 @@ def against_pytorch() -> Findings:
     )
 
 
+def session_through_pytorch() -> Findings:
+    install()
+    script, text = ROOT / "python/benchmarks/session_speed.py", ROOT / "compute/data/tinyshakespeare.txt"
+    yield from run("python3", script, text, figures=["PyTorch has {ratio} of .* differs by {loss_difference}"])
+
+
 def exchanges(engine: str) -> Findings:
     install()
     figures = ["{blocked} s blocked, {cpu} s of CPU time, {memory} GB"]

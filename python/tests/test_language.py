@@ -2,12 +2,13 @@
 
 import itertools
 import json
+import re
 import shutil
 import subprocess
 
 import pytest
 import torch
-from helpers import command, in_background, python
+from helpers import command, contributions, in_background, python
 from transformers import AutoTokenizer, GPT2Config, GPT2LMHeadModel
 
 from driftless import __main__ as main
@@ -21,6 +22,22 @@ def create(folder, *words):
     creator = subprocess.Popen(list(map(str, words)), stdout=subprocess.PIPE, text=True)
     events = map(json.loads, creator.stdout)
     return creator, next(event["invitation"] for event in events if event["event"] == "founded")
+
+
+def twin_sessions(folders, *words):
+    """Gives two folders the same untrained session of one update, and so the same samples. Returns its invitation."""
+    # With more than one update, the result would depend on the step at which each is merged.
+    # The creator is slowed down, so that it stops before its first one.
+    creator, invitation = create(folders[0], *words, "--stop-at", 1, "--codec", "f32", "--least-step", 1_000_000)
+    creator.terminate()
+    creator.communicate()
+    shutil.copytree(folders[0], folders[1], dirs_exist_ok=True)
+    return invitation
+
+
+def stated_memory(printed):
+    number, unit = re.search(r"needs up to (\S+) ([MG])B", printed).groups()
+    return float(number) * {"M": 1e6, "G": 1e9}[unit]
 
 
 def join_with_pytorch(folder, invitation, *words):
@@ -44,11 +61,11 @@ def gpt2(folder, pretrained):
     return folder / "gpt2"
 
 
-@pytest.mark.parametrize("kind", ["gpt with muon", "llama", "lora on conversations", "lora on 4-bit gpt-2"])
+@pytest.mark.parametrize("kind", ["defaults", "llama", "lora on conversations", "lora on 4-bit gpt-2"])
 def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, text, tmp_path, kind):
     tuning = ["--from", pretrained, "--learning-rate", 3e-3]
     settings = {
-        "gpt with muon": ["--model", "gpt:1-2-32-32", "--method", "muloco", "--data", text],
+        "defaults": ["--model", "gpt:1-2-32-32", "--data", text],
         "llama": [*tuning, "--data", text],
         "lora on conversations": [*tuning, "--lora", "--base-bits=8", "--data", conversations(tmp_path)],
         "lora on 4-bit gpt-2": [
@@ -61,22 +78,16 @@ def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, tex
             text,
         ],
     }[kind]
-    # With more than one update, the result would depend on the step at which each is merged.
-    one_update = ["--period", 80, "--stop-at", 1, "--tokens", 50_000, "--codec", "f32"]
-    # The creator is slowed down, so that it stops before its first update. Each engine then gets a copy of its folder,
-    # and so the same samples.
-    creator, invitation = create(folders[0], *settings, *one_update, "--least-step", 1_000_000)
-    creator.terminate()
-    creator.communicate()
-    shutil.copytree(folders[0], folders[1], dirs_exist_ok=True)
+    # Without a period, a round is set by time, and the faster engine would take more steps.
+    invitation = twin_sessions(folders, *settings, "--period", 80, "--tokens", 50_000)
     before = command(folders[0], "eval")[-1]["loss"]
     command(folders[0], "run")
-    assert join_with_pytorch(folders[1], invitation, "--tokens-per-pass", 200) == 0
+    assert join_with_pytorch(folders[1], invitation, "--tokens-per-pass", 200, "--precision", "float32") == 0
 
     native, pytorch = (command(folder, "eval")[-1]["loss"] for folder in folders[:2])
     print(f"before {before:.4f}, built-in {native:.4f}, PyTorch {pytorch:.4f}")
-    # PyTorch's Muon works in bfloat16, and treats GPT-2's fused queries, keys and values as one matrix.
-    assert native < before - 0.5 and pytorch == pytest.approx(native, abs=0.05 if "muon" in kind else 0.002)
+    assert [one["steps"] for folder in folders[:2] for one in contributions(folder)] == [80, 80]
+    assert native < before - 0.5 and pytorch == pytest.approx(native, abs=0.002)
 
 
 def test_both_engines_train_one_model(folders, pretrained, text):
@@ -112,8 +123,25 @@ def test_packed_rows_are_split_where_their_flags_say():
 def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog):
     creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--forever", "--least-step", 20_000)
     # The node needs far less than this, and a process with PyTorch and transformers needs more.
+    joining = in_background(join_with_pytorch, folders[1], invitation)
+    next(event for event in map(json.loads, creator.stdout) if event["event"] == "block" and event["counted"] == 2)
     command(folders[1], "set", "--memory", "300MB")
+    assert joining.result() == 0 and "but the limit is 300" in caplog.text
+    # The next start notices that before it builds the model.
     assert join_with_pytorch(folders[1], invitation) == 0
-    assert "but the limit is 300" in caplog.text
+    assert re.search("PyTorch needs at least .* raise `driftless set --memory`", caplog.text)
     creator.terminate()
     creator.communicate()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("model", "megabytes"), [("gpt:small", 1700), ("gpt:4-4-128-512", 1200)])
+def test_the_resident_memory_on_a_cpu_is_within_the_limit(folders, text, model, megabytes):
+    invitation = twin_sessions(folders, "--model", model, "--data", text, "--batch=16", "--period=3")
+    command(folders[1], "set", f"--memory={megabytes}MB")
+    script = "from driftless.__main__ import main; main(); print(open('/proc/self/status').read())"
+    printed, _ = python("-c", script, "join", invitation, "--dir", folders[1], "--device=cpu").communicate()
+    peak = 1024 * int(re.search(r"VmHWM:\s*(\d+)", printed)[1])
+    print(printed.partition("Name:")[0], f"the peak is {peak / 1e6:.0f} MB")
+    assert "the session is complete" in printed and "4096 tokens" not in printed
+    assert peak <= min(megabytes * 1e6, 1.15 * stated_memory(printed))

@@ -1,6 +1,9 @@
 //! CPUs and GPUs train one model together. Without a GPU a Vulkan software renderer is used, so the model is
 //! tiny.
 
+mod crashes;
+mod starts;
+
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
@@ -19,7 +22,8 @@ fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
 /// Runs a demo whose second and fourth peers train on a GPU.
 fn mixed(model: &str, session: &str, most_loss: f64) {
     // Fill the driver's shader cache. Otherwise the CPU peers can finish while the others still compile.
-    run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
+    let measured = run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
+    assert!(measured.contains("cooperative matrices: turned off"), "{measured}");
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
     let argv = ["demo", "--device", "gpu", "--model", model, "--dir", text(&dir), "--data", text(&data)];
@@ -57,10 +61,10 @@ fn a_report_has_the_device_and_its_kernels_or_the_reason_for_a_failure() {
     };
     let read = || serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).unwrap()).unwrap();
 
-    bench("--model gpt:1-1-8-8 --cooperative-matrices false").done();
+    bench("--model gpt:1-1-8-8").done();
     let report = read();
     assert!(report["gpu"]["driver"].is_string() && report["self_test"] == "passed", "{report}");
-    assert_eq!(report["driftless"]["cooperative_matrices"], "turned off");
+    assert_ne!(report["driftless"]["cooperative_matrices"].as_str().unwrap(), "turned off");
     let kernels = report["driftless"]["kernels"].as_array().unwrap();
     assert!(
         kernels
