@@ -117,7 +117,7 @@ def sessions() -> Iterator[tuple[str, int]]:
     yield "--from=base --lora --batch=16", 3000
     yield "--model=llama:135m --batch=8 --gpu-f16", 7000
     seeded = random.Random(115)
-    for method in "diloco", "muloco", "streaming-diloco", "tern-loco":
+    for method in "co2", "muloco", "streaming-diloco", "tern-loco":
         layers, heads, context = seeded.randint(4, 8), seeded.randint(6, 8), seeded.choice([256, 512])
         model = f"--model=gpt:{layers}-{heads}-{64 * heads}-{context} --batch={seeded.randint(16, 64)}"
         yield f"{model} --method={method}", seeded.randint(2200, 4000)

@@ -10,7 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tempfile::TempDir;
 
-const NEW: &str = "new t --method diloco --tokens 10M --data text.txt --threads 1 --listen 127.0.0.1:0";
+const NEW: &str =
+    "new t --method streaming-diloco --tokens 10M --data text.txt --threads 1 --listen 127.0.0.1:0";
 const MB: u64 = 1_000_000;
 
 /// A data folder on a machine with the stand-in.
