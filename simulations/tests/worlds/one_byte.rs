@@ -183,15 +183,17 @@ fn samples_that_were_made_up_are_left_out_and_no_others() {
 /// do its auditors.
 #[test]
 fn the_honest_are_not_doubted_whatever_happens() {
-    for seed in 0..12 {
+    // With the seeds 3 and 51, a sequencer restarts and has to ask twice for its earlier lists.
+    for seed in (0..12).chain([51]) {
         let mut setup = auditing(setup(seed, 4, 6), 1.0);
         let (latency, jitter) = (Span::millis(80), Span::millis(40));
         setup.link = Link { latency, jitter, loss: 20, ..Link::default() };
         setup.peers[1].step = Span::millis(250);
         let (peer, outputs) = ((seed % 4) as usize, (seed as u32 * 7) % 61);
-        setup
-            .faults
-            .push((at(2_000 + 397 * seed), Fault::Crash { peer, outputs, down: Some(Span::seconds(2)) }));
+        setup.faults.push((
+            at(2_000 + 397 * (seed % 12)),
+            Fault::Crash { peer, outputs, down: Some(Span::seconds(2)) },
+        ));
         let mut world = world(setup);
         complete(&mut world, 600);
         assert_eq!(doubts(&world), 0, "seed {seed}: {}", crate::support::report(&world));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::session::event::Event;
+use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::random::Random;
@@ -161,4 +161,15 @@ fn training_waits_for_the_required_members() {
     ))));
     until(&mut world, 30_000, |_| false);
     assert_eq!(closings(&world)[0].counted.len(), 3);
+}
+
+/// A creator is paused until its script attaches.
+#[test]
+fn the_first_round_waits_for_a_creator_that_has_resumed_before_the_others_came() {
+    let fields = format!("period = 4\n{STAND_IN}\n[session.extensions]\nmin_members.value = 2");
+    let mut world = world(setup(&fields, 10, &[(200, 0), (50, 5)]));
+    world.command(at(100), 0, Command::Pause);
+    world.command(at(2_000), 0, Command::Resume);
+    until(&mut world, 30_000, |_| false);
+    assert_eq!(closings(&world)[0].counted.len(), 2);
 }

@@ -43,6 +43,8 @@ impl Session {
             collect.slots.began_anew(cx.me);
             let slot = cx.state.control.next_slot();
             cx.send(cx.other_voters(), Message::DropOut { slot });
+        } else if is_news && paused_at.is_none() {
+            collect.slots.resumed(&cx.me);
         }
     }
 

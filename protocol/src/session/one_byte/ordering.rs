@@ -44,8 +44,7 @@ impl Stepping {
         if bytes.len() != usize::from(method.samples) {
             return;
         }
-        let held = self.waiting.keys().filter(|(_, of)| *of == position).count();
-        if step >= method.batch_steps || held > method.staleness as usize {
+        if step >= method.batch_steps {
             return;
         }
         if step < batch.listed() {
@@ -68,14 +67,20 @@ impl Stepping {
         }
         if self.orders(now, cx, batch) {
             let (listed, ahead) = (batch.listed(), step > batch.listed().saturating_add(method.staleness));
+            let held = self.waiting.keys().filter(|(_, of)| *of == position).count();
+            let has_room = held <= method.staleness as usize;
             // Members could make lists up: they are asked only where no voter has any, and none was made since this peer started.
             let alone = cx.voters() == [cx.me] && self.step_time.is_none();
-            if ahead && self.asked.is_none() && (alone || cx.voters().contains(&from)) {
+            // A member repeats its samples until they are listed, so a question that was lost is repeated too.
+            let may_ask = self.asked.is_none_or(|asked| asked == from);
+            if ahead && may_ask && (alone || cx.voters().contains(&from)) {
                 // The member has lists from an earlier sequencer, or from this peer before its restart.
                 self.asked = Some(from);
                 cx.send(vec![from], Message::Samples { slot, step: listed, bytes: vec![0; bytes.len()] });
             }
-            self.take_samples(now, batch, step, position, bytes);
+            if has_room {
+                self.take_samples(now, batch, step, position, bytes);
+            }
         }
     }
 

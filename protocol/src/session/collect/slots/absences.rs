@@ -155,6 +155,13 @@ impl Slots {
         }
     }
 
+    /// Records that a peer's pause is over. While the session waits for its members, it has missed nothing.
+    pub(in crate::session) fn resumed(&mut self, peer: &PeerKey) {
+        if self.open.is_empty() {
+            self.behind.remove(peer);
+        }
+    }
+
     /// Records that a peer lost its work in progress.
     pub fn began_anew(&mut self, peer: PeerKey) {
         if self.behind.len() < MAX_GONE {
