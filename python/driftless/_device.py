@@ -49,7 +49,7 @@ def has_bfloat16(device: torch.device) -> bool:
     """Whether the hardware is known to multiply in bfloat16 faster than in float32."""
     if device.type == "cpu":
         # oneDNN's own check also accepts the CPUs on which it emulates. Older versions of PyTorch lack this list.
-        is_listed = bool(getattr(torch.cpu, "get_capabilities", dict)().get("avx512_bf16"))
+        is_listed = hasattr(torch.cpu, "get_capabilities") and bool(torch.cpu.get_capabilities().get("avx512_bf16"))
         return is_listed and torch.backends.cpu.get_cpu_capability() == "AVX512"
     return device.type == "cuda" and torch.cuda.is_bf16_supported(including_emulation=False)
 

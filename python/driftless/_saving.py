@@ -100,7 +100,7 @@ def _write_model(model: Any, base: Pretrained, folder: Path) -> None:
 
 def _unloaded_tensors(model: Any, base: Pretrained) -> dict[str, torch.Tensor]:
     """The base's tensors that transformers skips and other programs need, as for multi-token prediction."""
-    patterns, tensors = model._keys_to_ignore_on_load_unexpected, {}
+    patterns, tensors = model._keys_to_ignore_on_load_unexpected, dict[str, torch.Tensor]()
     if not patterns or not base.is_whole(model) or hasattr(base.config, "quantization_config"):
         return {}
     files = {path.name for path in base.folder.glob("model.safetensors")}

@@ -16,6 +16,8 @@ assert sys.argv[2] == f"{me.number} of {me.count}"
 dataset = regression(128 * (me.number + 1), seed=me.number)
 x, y, _ = dataset.tensors
 x *= torch.arange(len(WEIGHTS)) % me.count == me.number
+# All weights converge equally fast. Once two sites fitted their rows exactly, the clip would stall the third.
+x *= (2 / (me.number + 1)) ** 0.5
 y.copy_(x @ WEIGHTS)
 model = torch.nn.Linear(len(WEIGHTS), 1)
 optimizer = torch.optim.SGD(model.parameters(), lr=0.1)

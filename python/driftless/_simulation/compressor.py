@@ -46,4 +46,4 @@ def _checked(result: Any, values: int) -> tuple[torch.Tensor, int]:
     most = _MAX_BYTES * values + 1024
     if not isinstance(length, numbers.Real) or not 0 <= float(length) <= most:
         raise SystemExit(f"the second result must be the encoded bytes or their number, up to {most}, not {length!r}")
-    return decoded, math.ceil(length)
+    return decoded, math.ceil(float(length))

@@ -3,6 +3,7 @@
 use driftless_protocol::agreed::manifest::{Admission, Manifest, Optimizer};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::fedcompass::{LeastSteps, Staleness};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_sim::scenario::{Plan, Scenario, ScenarioError};
 
@@ -74,8 +75,13 @@ fn every_name_gives_the_hyperparameters_of_its_preset() {
             if name.is_for_silos() { &sites[..] } else { &[] },
         ]
         .concat();
-        let (found, preset) =
+        let (found, mut preset) =
             (manifest(TINY, &values), Manifest::preset("gpt:tiny").unwrap().with_method(name));
+        if let Method::FedCompass(method) = &mut preset.method {
+            // `docs/research/methods.md` lists these differences.
+            (method.alpha, method.staleness, method.least_steps) =
+                (1.0, Staleness::Hinge { a: 0.5, b: 4.0 }, LeastSteps::Steps(12));
+        }
         assert_eq!((found.method, found.training), (preset.method, preset.training), "{name}");
     }
 }

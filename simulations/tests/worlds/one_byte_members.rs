@@ -32,10 +32,10 @@ fn step_tokens(setup: &Setup) -> u64 {
     u64::from(setup.manifest.training.batch) * u64::from(setup.manifest.model.context())
 }
 
-/// Runs until the voter has ended, and returns the seconds.
+/// Runs until the voter has ended, and returns the second of the last block.
 fn finish(world: &mut World) -> u64 {
     assert!(until(world, 100_000_000, |world| world.peers()[0].ending().is_some()), "{}", report(world));
-    world.now().0 / 1_000_000
+    world.decided().last().unwrap().at.0 / 1_000_000
 }
 
 #[test]
@@ -57,11 +57,11 @@ fn slightly_unequal_members_all_take_every_step_from_the_start_to_the_last_token
 
 #[test]
 fn three_slow_members_cost_under_five_percent_and_are_warned() {
+    let alone = finish(&mut world(setup("fzoo", &[100])));
     for millis in [[100, 1000, 1000, 1000], [1000, 1000, 1000, 100], [100, 300, 300, 300]] {
         let mut world = world(setup("fzoo", &millis));
         let seconds = finish(&mut world);
-        // 640 steps of 0.3 s.
-        assert!(seconds <= 192 * 105 / 100, "{millis:?}: {seconds}");
+        assert!(seconds <= alone * 105 / 100, "{millis:?}: {seconds} s, and {alone} s alone");
         let is_warning =
             |event: &Event| matches!(event, Event::Warning(text) if text.contains("few of this peer's"));
         assert_eq!(
