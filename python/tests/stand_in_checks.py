@@ -82,7 +82,7 @@ def random_session(rng, folder):
     width, context, is_gpt2 = rng.choice([32, 64]), rng.choice([32, 64, 128]), rng.random() < 0.4
     config = {"model_type": "gpt2"} if is_gpt2 else {"model_type": "llama", "intermediate_size": 3 * width}
     config |= {"vocab_size": rng.choice([256, 2048]), "hidden_size": width, "max_position_embeddings": context}
-    config |= {"num_hidden_layers": rng.randint(1, 3), "num_attention_heads": 4, "bos_token_id": 0, "eos_token_id": 0}
+    config |= {"num_hidden_layers": rng.randint(1, 5), "num_attention_heads": 4, "bos_token_id": 0, "eos_token_id": 0}
     tensors = dict(AutoModelForCausalLM.from_config(AutoConfig.for_model(**config)).named_parameters())
     shapes = {name: tensor.shape for name, tensor in tensors.items()}
     kind = rng.choice(["adamw", "muon", "sgd", "lora"])
@@ -105,7 +105,7 @@ def take_two_steps(description, precision):
         assert steps.take([(row, row) for row in tokens], optimizers, 1.0).isfinite()
 
 
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(40), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(6, 11), pytest.param(range(40), marks=pytest.mark.long)])
 def test_the_peak_is_within_the_limit_and_near_the_stated_figure(seeds, tmp_path, monkeypatch, capsys, caplog):
     # The stand-in's tensors are in this process's memory too, and would count twice.
     monkeypatch.setattr(_memory, "_resident", lambda: 0)
@@ -113,7 +113,7 @@ def test_the_peak_is_within_the_limit_and_near_the_stated_figure(seeds, tmp_path
     for seed in seeds:
         rng = random.Random(seed)
         description, size = random_session(rng, tmp_path)
-        limit, is_shared = int(size * 2 ** rng.uniform(-0.7, 2)), seed % 2 == 1
+        limit, is_shared = int(size * 2 ** rng.uniform(-1.2, 2)), seed % 2 == 1
         gpu.reset(free=10**9 if is_shared else limit, is_shared=is_shared)
         description["memory"] = {"limit": limit if is_shared else None, "free": None}
         try:
