@@ -37,6 +37,15 @@ impl<'a> Node<'a> {
     }
 }
 
+#[track_caller]
+fn fails(command: &mut Command, phrases: &[&str]) {
+    let outcome = Outcome::of(command);
+    assert!(
+        outcome.code == Some(1) && phrases.iter().all(|phrase| outcome.stderr.contains(phrase)),
+        "{outcome:?}"
+    );
+}
+
 /// The memory that `new` has stated, in bytes.
 fn stated(said: &str) -> u64 {
     let words: Vec<&str> = said.split_once("this peer needs ").expect(said).1.split(' ').collect();
@@ -71,11 +80,12 @@ fn a_model_that_does_not_fit_is_refused_before_anything_is_compiled() {
     let Some(gpu) = StandInGpu::build() else { return };
     let node = Node::new(&gpu);
     let new = format!("{NEW} --model gpt:2-4-256-64 --batch 4 --device gpu");
-    Outcome::of(node.command(&new).env("STAND_IN_MIB", "100"))
-        .refused(1, &["does not have enough memory", "less is free", "--device cpu"]);
+    fails(
+        node.command(&new).env("STAND_IN_MIB", "100"),
+        &["does not have enough memory", "less is free", "--device cpu"],
+    );
     node.run("set --memory 550MB");
-    Outcome::of(node.command("run").env("STAND_IN_SHARED", "1"))
-        .refused(1, &["it needs", "driftless set --memory"]);
+    fails(node.command("run").env("STAND_IN_SHARED", "1"), &["it needs", "driftless set --memory"]);
     assert!(gpu.take_log().shaders.is_empty());
 }
 
@@ -84,7 +94,7 @@ fn a_first_start_compiles_nothing_twice_and_only_a_new_driver_is_tuned_again() {
     let Some(gpu) = StandInGpu::build() else { return };
     let node = Node::new(&gpu);
     let start = |words: &str| -> Log {
-        Outcome::of(node.command(words).env("STAND_IN_MIB", "250")).refused(1, &["failed its self-test"]);
+        fails(node.command(words).env("STAND_IN_MIB", "250"), &["failed its self-test"]);
         gpu.take_log()
     };
     // The whole batch would take 500 MB, so several sizes are tried.
