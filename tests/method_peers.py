@@ -78,7 +78,9 @@ def check(method: str, seeds: Sequence[int] = SEEDS) -> Findings:
     task, losses = TASKS[method], {}
     for crowd, others in crowds(task).items():
         trial = simulate(method, others, seeds[0], f"duration = '{task.seconds}s'")
-        runs = [simulate(method, others, seed, f"tokens = {trial['tokens']}") for seed in seeds]
+        # The trial's last block comes up to a round before its end.
+        tokens = round(trial["tokens"] * task.seconds / trial["seconds"])
+        runs = [simulate(method, others, seed, f"tokens = {tokens}") for seed in seeds]
         losses[crowd] = [run["validation_loss"] for run in runs]
         print(f"{method}, {crowd}: losses", *(f"{loss:.4f}" for loss in losses[crowd]), flush=True)
         yield Figure(crowd, statistics.fmean(losses[crowd]))
