@@ -46,7 +46,6 @@ def distilgpt2(method: str) -> Findings:
     yield from within("members in one batch", max(block["counted"] for block in blocks), 4, 4)
     yield Figure("bytes of updates", sum(block["counted_bytes"] for block in blocks))
     yield Figure("kilobytes sent", sum(map(sent_while_training, nodes)) / 1e3)
-    yield Figure("megabytes downloaded", nodes[1].all("trained")[0]["bytes_received"] / 1e6)
     found = results("driftless --dir=creator eval reviews --data=held-out.jsonl --threads=1")[-1]
     yield Figure("loss before", found["loss_before"])
     yield from within("loss", found["loss"], 0, found["loss_before"] - 1)
