@@ -104,6 +104,10 @@ pub(super) fn flexible_steps(setup: &mut Setup) {
         (Random::new(setup.seed, "flexible steps"), setup.manifest.extensions());
     extensions.flexible_steps = true;
     setup.manifest.set_extensions(extensions);
+    // Lists are paced for the slowest link, on which a step may then take several times as long.
+    if setup.manifest.slowest_link < 4_000 {
+        setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 3);
+    }
     if setup.peers.iter().all(|peer| peer.lie.is_none()) && random.chance(500) {
         setup.manifest.admission = Admission::Invitation { issuer: setup.signers()[0].key() };
         if let Some(peer) = setup.peers.iter_mut().rfind(|peer| !peer.seat) {
