@@ -10,7 +10,8 @@
 //!   instead, up to the manifest's cap. With `full_work`, up to eight medians are added to the tokens, and the
 //!   median caps nothing unless the session is open and clipped.
 //! - If not all members are selected, those with fewer than 8 counted slots get at most a quarter of the
-//!   positions, or those that the others leave.
+//!   positions, or those that the others leave. With `reserves`, that applies to the free positions: counted members
+//!   keep theirs, and one candidate with twice a voter's bandwidth may take a position.
 //! - A block admits at most 16 members, and a session 4096. Each member leases at most one slot's
 //!   largest work beyond the open slots, or beyond the periods that it may train ahead. A growing lease
 //!   may instead reach twelve times the work that the block counts.
@@ -72,11 +73,14 @@ impl Influence {
     /// Whose influence is too large.
     pub fn observe(&self, step: Step<'_>) -> Result<(), String> {
         let Step { before, block, after, aggregations } = step;
-        self.draws(before, block, |draw| draw.members.is_none())?;
+        self.draws(before, block, &[], |draw| draw.members.is_none())?;
         // If turns are extended, the block that opens a slot selects for it before it changes the
         // members in any other way.
         if block.items.iter().all(|item| matches!(item, Item::Close(_) | Item::Roll(_))) {
-            self.draws(after, block, |draw| draw.members.is_some() && !before.has_draw(draw.ordinal))?;
+            let first = aggregations.iter().filter(|aggregation| aggregation.slot.stream == 0);
+            let counted: Vec<PeerKey> = first.flat_map(|one| &one.parts).map(|part| part.member).collect();
+            let is_opened = |draw: &Draw| draw.members.is_some() && !before.has_draw(draw.ordinal);
+            self.draws(after, block, &counted, is_opened)?;
         }
         let mut tokens = 0;
         for closing in block.closings() {
@@ -138,11 +142,12 @@ impl Influence {
         }
     }
 
-    /// Checks the selections that this block records.
+    /// Checks the selections that this block records, after a round that has `counted` these members.
     fn draws(
         &self,
         before: &ControlPage,
         block: &Block,
+        counted: &[PeerKey],
         settled: impl Fn(&Draw) -> bool,
     ) -> Result<(), String> {
         let most = usize::from(self.charter.manifest.max_contributors);
@@ -160,18 +165,36 @@ impl Influence {
                     selected.len()
                 ));
             }
+            let kept = if draw.members.is_some() { self.kept(before, counted, &members) } else { Vec::new() };
+            let is_free = |member: &&Member| !kept.contains(&member.key);
             let is_new = |member: &&Member| member.counted < NEWCOMER;
-            let newcomers = members.into_iter().filter(is_new).count();
-            let established = before.members.iter().filter(|member| !is_new(member)).count();
-            let share = most.div_ceil(SHARE).max(most.saturating_sub(established));
+            let newcomers = members.into_iter().filter(is_free).filter(is_new).count();
+            let established = before.members.iter().filter(is_free).filter(|member| !is_new(member)).count();
+            let free = most - kept.len();
+            let share = free.div_ceil(SHARE).max(free.saturating_sub(established));
             if before.members.len() > most && newcomers > share {
                 return Err(format!(
-                    "{newcomers} newcomers among {most} selected for ordinal {ordinal}, but the limit is \
+                    "{newcomers} newcomers among {free} selected for ordinal {ordinal}, but the limit is \
                      {share}"
                 ));
             }
         }
         Ok(())
+    }
+
+    /// Those of the `selected` members that did not need a free position.
+    fn kept(&self, control: &ControlPage, counted: &[PeerKey], selected: &[&Member]) -> Vec<PeerKey> {
+        if !self.charter.features.reserves {
+            return Vec::new();
+        }
+        let slowest = control.seats.iter().map(|key| control.uplink(key)).filter(|rate| *rate > 0).min();
+        let (staying, others): (Vec<&Member>, Vec<&Member>) =
+            selected.iter().partition(|member| counted.contains(&member.key));
+        let fast = others.into_iter().find(|member| {
+            let is_fast = slowest.is_some_and(|slowest| control.uplink(&member.key) / 2 >= slowest);
+            is_fast && member.stands && member.counted < NEWCOMER
+        });
+        staying.into_iter().chain(fast).map(|member| member.key).collect()
     }
 
     /// Tokens of each counted contribution, and what it may weigh.

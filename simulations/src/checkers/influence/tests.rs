@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use driftless_protocol::agreed::block::{Block, Closing, Counted, Item, Payload, Slot, Work};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Admission, EXTENSIBLE_RULES};
 use driftless_protocol::agreed::membership::{ControlPage, Draw};
 use driftless_protocol::agreed::transition::{Aggregation, Part};
 use driftless_protocol::basics::identity::{Hash, PeerKey, Signature};
@@ -119,6 +120,29 @@ fn counting_a_member_twice_or_an_unselected_or_banned_one_is_detected() {
     assert!(observe(&convicted, &after).unwrap_err().contains("banned"));
     let stays = ControlPage { convicted: vec![keys[1]], ..after.clone() };
     assert!(observe(&before, &stays).unwrap_err().contains("is still a member"));
+}
+
+/// Members 0 and 2 are counted, and only members 4 to 7 are established.
+#[test]
+fn with_reserves_counted_newcomers_stay_and_the_others_get_a_quarter_of_the_free_positions() {
+    let verdict = |has_reserves: bool, selected: [usize; 4]| {
+        let mut setup = Setup::small(1, 8);
+        let mut extensions = setup.manifest.extensions();
+        extensions.reserves = has_reserves;
+        setup.manifest.set_extensions(extensions);
+        (setup.manifest.rules, setup.manifest.max_contributors) = (EXTENSIBLE_RULES, 4);
+        setup.manifest.admission = Admission::Invitation { issuer: setup.signers()[0].key() };
+        let charter = Arc::new(Charter::new(setup.sealed_manifest()).unwrap());
+        let mut control = charter.genesis_control();
+        control.members[4..].iter_mut().for_each(|member| member.counted = 8);
+        let key = |index: usize| control.members[index].key;
+        let counted = [0, 2].map(key);
+        control.draws = vec![Draw { ordinal: 1, members: Some(selected.map(key).to_vec()) }];
+        Influence::new(charter).draws(&control, &step().2, &counted, |_| true)
+    };
+    assert_eq!(verdict(true, [0, 1, 2, 4]), Ok(()));
+    assert!(verdict(true, [0, 1, 2, 3]).unwrap_err().contains("2 newcomers among 2"));
+    assert!(verdict(false, [0, 2, 4, 5]).unwrap_err().contains("2 newcomers among 4"));
 }
 
 #[test]
