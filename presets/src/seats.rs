@@ -1,10 +1,17 @@
 //! How many voters a new session has, and which members they are.
 
 use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::election::CANDIDATE_SLOTS;
 use driftless_protocol::agreed::manifest::{Admission, Manifest};
 
 /// The fewest seats that tolerate one, two, three and five faulty voters.
 const CHOICES: [u32; 4] = [4, 7, 10, 16];
+
+/// The voters of an elected committee with so many `seats` during a session of these `rounds`. Only the first four seats are
+/// filled at once.
+pub(crate) fn filled(seats: u32, rounds: f64) -> u32 {
+    if rounds < f64::from(CANDIDATE_SLOTS) { seats.min(CHOICES[0]) } else { seats }
+}
 
 /// The numbers of seats that the planner may choose for a manifest, ascending. Keys are free in an open session, so it keeps all 16.
 pub(crate) fn choices(manifest: &Manifest) -> Vec<u32> {

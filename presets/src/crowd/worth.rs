@@ -76,7 +76,7 @@ impl Worth {
             // These are the bits per parameter that a peer sends in the whole session.
             let sent = rounds * bits;
             let each =
-                (0.07 + (8.0 + 2.0 * delay) / rounds + 1.8 / sent) * (1.0 + 0.15 / result_bits.powi(2));
+                (0.125 + (8.0 + 2.0 * delay) / rounds + 1.8 / sent) * (1.0 + 0.15 / result_bits.powi(2));
             let machines =
                 selected * plan.pace.utilization / (1.0 + 0.3 / sent + (peers - 1.0).powf(0.85) * each);
             let is_extrapolated = plan.parameters > MEASURED_TUNING.0

@@ -6,6 +6,7 @@ mod extensions;
 #[cfg(test)]
 mod tests;
 
+use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
     Admission, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, Preset,
 };
@@ -110,7 +111,14 @@ impl Settings {
 fn estimate(search: &Search, manifest: Manifest, peers: &ExpectedPeers) -> Choice {
     let mut around = peers.with_links(&search.given).circumstances(&search.given);
     around.peers.voters = around.peers.voters.min(manifest.features().seats as u32);
-    search.at_its_batch(manifest, around)
+    let choice = search.at_its_batch(manifest, around);
+    let voters = seats::filled(around.peers.voters, choice.worth.rounds);
+    let is_elected = matches!(choice.manifest.committee, Committee::Elected { .. });
+    if !is_elected || peers.voters.is_some() || voters == around.peers.voters {
+        return choice;
+    }
+    around.peers.voters = voters;
+    search.at_its_batch(choice.manifest, around)
 }
 
 /// The default length of a run that trains a language model from scratch, on a dataset of `epoch` tokens if that is known.

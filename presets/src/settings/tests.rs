@@ -51,6 +51,10 @@ impl Job {
 
     /// What `new` creates with these flags.
     fn manifest(&self, flags: Overrides) -> Manifest {
+        self.settings(flags).manifest
+    }
+
+    fn settings(&self, flags: Overrides) -> Settings {
         let (mut usual, flags) =
             (Manifest::preset(self.model).unwrap(), Overrides { budget_tokens: Some(self.tokens), ..flags });
         if self.kind == Kind::Lora {
@@ -84,9 +88,9 @@ impl Job {
         draft.origin = draft.origin.with_files(None, (self.kind == Kind::Lora).then_some(file));
         (draft.name, draft.admission) = ("job".into(), Admission::Invitation { issuer: founder });
         (draft.stop_at, draft.combine) = (Some(self.tokens), flags.combine.unwrap_or_default());
-        let manifest = decide(draft, &requested).manifest;
-        manifest.check().unwrap_or_else(|error| panic!("{self:?}, {flags:?}: {error}"));
-        manifest
+        let settings = decide(draft, &requested);
+        settings.manifest.check().unwrap_or_else(|error| panic!("{self:?}, {flags:?}: {error}"));
+        settings
     }
 }
 
@@ -188,6 +192,19 @@ fn a_slow_link_alone_lengthens_the_period_of_a_named_method() {
     assert_eq!(job.manifest(flags).method.period(), 15);
     job.peers.peer_up = Some(Rate::bytes_per_second(62_500));
     assert!(job.manifest(flags).method.period() >= 200);
+}
+
+/// A round of five peers has 5 x 15 x 8 x 64 tokens, and a fifth seat must be earned in 64 rounds.
+#[test]
+fn a_short_session_is_estimated_with_the_four_voters_that_it_gets() {
+    let flags =
+        Overrides { method: Some(MethodName::Co2), period: Some(15), batch: Some(8), ..Overrides::default() };
+    let peers = ExpectedPeers { count: Some(5), ..ExpectedPeers::default() };
+    let voters = [60, 70].map(|rounds| {
+        let job = Job { tokens: rounds * 38_400, peers, ..Job::plain(Kind::Scratch, "gpt:2-2-64-64") };
+        job.settings(flags).around.peers.voters
+    });
+    assert_eq!(voters, [4, 5]);
 }
 
 #[test]

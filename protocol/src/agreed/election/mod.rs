@@ -23,7 +23,8 @@ use crate::basics::mutant::Mutant;
 /// filled.
 pub(crate) const FEWEST: usize = 4;
 /// The number of counted slots that a candidate needs.
-pub(crate) const CANDIDATE_SLOTS: u32 = 64;
+#[doc(hidden)]
+pub const CANDIDATE_SLOTS: u32 = 64;
 /// With quick seats, a candidate for one of the first four needs only this many, in a row.
 pub(crate) const QUICK_SLOTS: u32 = 2;
 /// The number of its last 64 selected slots in which a candidate must have been counted: 90%.
