@@ -135,7 +135,7 @@ impl Budget {
         } else if need.bytes < need.ample && !need.has_shared_gpu {
             tracing::warn!(
                 "training uses fewer threads to stay within {bytes} MB of memory. All of them need {ample} MB: close other \
-                 programs, or raise `driftless set --memory`"
+                 programs, or raise the limit with `driftless set --memory SIZE`"
             );
         } else {
             tracing::info!("training needs {bytes} MB of memory");

@@ -150,23 +150,23 @@ impl Guard {
         let (what, remedy) = if let Some(limit) = reached(self.usage.traffic(), bytes_of(monthly)) {
             (
                 format!("this month's {limit} of traffic are used up"),
-                "wait for the next month, or raise `driftless set --monthly`",
+                "wait for the next month, or raise the limit with `driftless set --monthly SIZE`",
             )
         } else if let Some(limit) = reached(self.readings.disk, bytes_of(disk)) {
             (
                 format!("the data folder has reached its limit of {limit}"),
-                "remove a session, or raise `driftless set --disk`",
+                "remove a session, or raise the limit with `driftless set --disk SIZE`",
             )
         } else if let Some(limit) = reached(needed, bytes_of(memory)) {
             (
                 format!("{} of memory are needed, but the limit is {limit}", bytes(needed)),
-                "raise `driftless set --memory`",
+                "raise the limit with `driftless set --memory SIZE`",
             )
         } else {
             let limit = reached(self.usage.written(demand.session), demand.writes_per_day)?;
             (
                 format!("today's {limit} of disk writes are used up"),
-                "wait for midnight, or raise `driftless set --writes-per-day`",
+                "wait for midnight, or raise the limit with `driftless set --writes-per-day SIZE`",
             )
         };
         Some((what, remedy.into()))
