@@ -1,5 +1,5 @@
 //! A model's companion files: special tokens, generation settings, chat templates, vocabularies and the licence. They
-//! travel with the model as one file, and are written into every export.
+//! travel with the model, the settings as one file and the rest as another, and are written into every export.
 
 mod copies;
 mod generation;
@@ -190,9 +190,8 @@ impl Companions {
     /// Fails if the file cannot be read or is invalid.
     pub fn load(path: &Path) -> Result<Companions, HuggingFaceError> {
         let wrong = |reason: String| HuggingFaceError::Config { path: path.into(), reason };
-        let mut found: Companions =
+        let found: Companions =
             serde_json::from_value(read_json(path, MAX_BYTES)?).map_err(|error| wrong(error.to_string()))?;
-        found.copies = Copies::extract(&mut found.files).map_err(|error| wrong(error.to_string()))?;
         let expected = |(name, value): (&String, &Value)| match name.as_str() {
             TEMPLATE => value.is_string(),
             name => is_one(name) && value.is_object(),
@@ -210,15 +209,31 @@ impl Companions {
     /// # Errors
     /// Fails if the file cannot be written or would be too large.
     pub fn save(&self, path: &Path) -> Result<(), HuggingFaceError> {
-        let mut sent = self.clone();
-        self.copies.embed(&mut sent.files);
-        let text = json!(sent).to_string();
+        let text = json!(self).to_string();
         let bytes = text.len() as u64;
         if bytes > MAX_BYTES {
             let part = "settings of the model";
             return Err(HuggingFaceError::TooLarge { path: path.into(), part, bytes, maximum: MAX_BYTES });
         }
         put(path, |path| fs::write(path, &text))
+    }
+
+    /// Writes the vocabularies and licences as one file, if there are any.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    #[doc(hidden)]
+    pub fn save_copies(&self, path: &Path) -> Result<(), HuggingFaceError> {
+        self.copies.save(path)
+    }
+
+    /// Adds what [`Companions::save_copies`] wrote, possibly on another peer.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is invalid.
+    #[doc(hidden)]
+    pub fn with_copies(self, path: &Path) -> Result<Companions, HuggingFaceError> {
+        Ok(Companions { copies: Copies::load(path)?, ..self })
     }
 
     /// Puts the tokens into a configuration.

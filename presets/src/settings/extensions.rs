@@ -13,6 +13,7 @@ pub fn derive_extensions(manifest: &mut Manifest) {
     let is_elected = matches!(manifest.committee, Committee::Elected { .. });
     if !features.extensions {
         (extensions.max_site_weight, extensions.epoch_samples) = (None, None);
+        extensions.copied_files = None;
     }
     extensions.seats.take_if(|_| !features.extensions || !is_elected);
     extensions.full_work = features.extensions && features.full_work;

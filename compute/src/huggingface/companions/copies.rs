@@ -11,7 +11,7 @@ use std::path::Path;
 use data_encoding::BASE64;
 use flate2::Compression;
 use flate2::read::{ZlibDecoder, ZlibEncoder};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::huggingface::error::{HuggingFaceError, read_bytes};
 use crate::huggingface::file::{put, remove};
@@ -32,13 +32,9 @@ const VOCABULARIES: [&str; 11] = [
 ];
 const LICENCES: [&str; 7] =
     ["LICENSE", "LICENCE", "LICENSE-MODEL", "MODEL_LICENSE", "NOTICE", "USE_POLICY", "USAGE_POLICY"];
-/// The copies travel in a field of this settings file, because earlier releases refuse unknown files, but ignore unknown
-/// fields.
-const CARRIER: &str = "special_tokens_map.json";
-const FIELD: &str = "driftless_files";
 const MAX_FILE_BYTES: u64 = 32 << 20;
-/// The room for all copies once they are encoded. The settings have the rest of the combined file.
-const MAX_ENCODED_BYTES: usize = 5 << 20;
+/// The room for all copies once they are encoded.
+const MAX_ENCODED_BYTES: usize = 32 << 20;
 
 /// Whether a file of this name holds a tokenizer's vocabulary in another form than `tokenizer.json`.
 #[must_use]
@@ -92,23 +88,18 @@ impl Copies {
         }
     }
 
-    /// Puts the copies among the settings files that are sent to other peers.
-    pub(super) fn embed(&self, files: &mut BTreeMap<String, Value>) {
-        if !self.encoded.is_empty()
-            && let Value::Object(fields) = files.entry(CARRIER.into()).or_insert_with(|| json!({}))
-        {
-            fields.insert(FIELD.into(), json!(self.encoded));
+    pub(super) fn save(&self, path: &Path) -> Result<(), HuggingFaceError> {
+        match self.encoded.is_empty() {
+            true => remove(path),
+            false => put(path, |path| fs::write(path, json!(self.encoded).to_string())),
         }
     }
 
-    /// Undoes [`Copies::embed`].
-    pub(super) fn extract(files: &mut BTreeMap<String, Value>) -> serde_json::Result<Copies> {
-        let Some(Value::Object(fields)) = files.get_mut(CARRIER) else { return Ok(Copies::default()) };
-        let Some(field) = fields.remove(FIELD) else { return Ok(Copies::default()) };
-        if fields.is_empty() {
-            files.remove(CARRIER);
-        }
-        Ok(Copies { encoded: serde_json::from_value(field)?, ..Copies::default() })
+    pub(super) fn load(path: &Path) -> Result<Copies, HuggingFaceError> {
+        let wrong = |reason: String| HuggingFaceError::Config { path: path.into(), reason };
+        let bytes = read_bytes(path, 2 * MAX_ENCODED_BYTES as u64)?;
+        let encoded = serde_json::from_slice(&bytes).map_err(|error| wrong(error.to_string()))?;
+        Ok(Copies { encoded, ..Copies::default() })
     }
 
     /// Writes the copies with known names, whatever else a creator has sent. It removes stale vocabularies, and keeps a
@@ -169,10 +160,10 @@ mod tests {
         fs::write(out.join("vocab.json"), "stale").unwrap();
         // Python's `base64.b64encode(zlib.compress(b"abc"))`.
         let abc = "eJxLTEoGAAJNASc=";
-        let sent = json!({ FIELD: { "tokenizer.model": abc, "../LICENSE": abc, "modeling.py": abc } });
-        let mut files = BTreeMap::from([(CARRIER.to_owned(), sent)]);
-        Copies::extract(&mut files).unwrap().write(&out).unwrap();
-        assert!(files.is_empty());
+        let sent = json!({ "tokenizer.model": abc, "../LICENSE": abc, "modeling.py": abc });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, sent.to_string()).unwrap();
+        Copies::load(file.path()).unwrap().write(&out).unwrap();
         assert_eq!(fs::read(out.join("tokenizer.model")).unwrap(), b"abc");
         assert_eq!([folder.path(), out.as_path()].map(|one| fs::read_dir(one).unwrap().count()), [1, 1]);
     }

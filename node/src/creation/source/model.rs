@@ -6,7 +6,7 @@ use driftless_presets::settings::{self, default_tokens};
 use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
 use driftless_tables::preparation::{Prepared, load_tokenizer, sharding};
 
-use super::pretrained::{Pretrained, Weights};
+use super::pretrained::{Pretrained, Weights, add_copies};
 use super::texts::{self, TextOptions};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
@@ -142,6 +142,9 @@ fn draft(
     draft.manifest = settings.manifest;
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;
+    }
+    if is_tuned && request.has_newest_rules() {
+        add_copies(&mut draft.manifest, creator.scratch)?;
     }
     if request.sites.are_private && request.has_newest_rules() {
         let samples = tokens / u64::from(request.peers.count()) / u64::from(draft.manifest.model.context());

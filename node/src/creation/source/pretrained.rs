@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, Companions, Imported, MappedModel, Quantization};
 use driftless_compute::{Shape, Tokenizer};
-use driftless_protocol::agreed::manifest::Preset;
+use driftless_protocol::agreed::manifest::{Manifest, Preset};
 use driftless_protocol::planner;
 
 use super::new_tokens::NewTokens;
@@ -14,12 +14,15 @@ use super::texts::TextOptions;
 use crate::creation::config::{self, TermsError};
 use crate::creation::fine_tuning::{FineTuning, check_loadable};
 use crate::creation::hub::{Files, Hub};
+use crate::creation::listing::list_file;
 use crate::creation::request::{Creator, Request};
 use crate::creation::tuning;
 use crate::engine::total_memory;
 use crate::error::CommandError;
 use crate::session::node::SessionFiles;
 use crate::terminal::output::{Output, bytes};
+
+const COPIES: &str = "model-files.json";
 
 /// A pretrained model, and how it is fine-tuned.
 #[derive(Debug, Clone, Default)]
@@ -159,7 +162,21 @@ pub(crate) fn companions(
     }
     let path = scratch.join("model-settings.json");
     known.save(&path)?;
+    known.save_copies(&scratch.join(COPIES))?;
     Ok(Some(path))
+}
+
+/// Names the vocabularies and licences that [`companions`] has written, if there are any.
+pub(super) fn add_copies(manifest: &mut Manifest, scratch: &Path) -> Result<(), CommandError> {
+    let path = scratch.join(COPIES);
+    if path.is_file() {
+        let (file, mut extensions) = (list_file(&path)?, manifest.extensions());
+        let renamed = scratch.join(file.root.to_string());
+        std::fs::rename(&path, renamed).map_err(|source| CommandError::File { path, source })?;
+        extensions.copied_files = Some(file);
+        manifest.set_extensions(extensions);
+    }
+    Ok(())
 }
 
 /// The tokens of `tokenizer` that the model or its `own` tokenizer lacks. Some may already have unused rows. The range ends

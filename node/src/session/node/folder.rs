@@ -22,7 +22,8 @@ pub struct SessionFiles {
     pub tokenizer: Option<PathBuf>,
     /// The pages that the manifest's origin names: an imported model's, or another session's.
     pub pages: Vec<Page>,
-    /// The model's token and chat template settings.
+    /// The model's token and chat template settings. The file of the extension `copied_files` is in the same folder, and
+    /// has its hash as its name.
     pub companions: Option<PathBuf>,
     /// The LoRA base model.
     pub base: Option<PathBuf>,
@@ -53,6 +54,9 @@ pub(crate) fn create_folder(
         if let (Some(file), Some(path)) = (file, path) {
             insert(&blobs, path, &file.name, file.root)?;
         }
+    }
+    if let Some((file, beside)) = charter.manifest.extensions().copied_files.zip(files.companions.as_ref()) {
+        insert(&blobs, &beside.with_file_name(file.root.to_string()), &file.name, file.root)?;
     }
     for page in &files.pages {
         blobs.insert(page.bytes())?;

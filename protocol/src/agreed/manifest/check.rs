@@ -268,8 +268,10 @@ impl Manifest {
     }
 
     fn check_origin(&self) -> Result<(), ManifestError> {
-        let files = self.origin.companions().into_iter().chain(self.origin.base());
-        files.into_iter().try_for_each(check_file)?;
+        let (companions, copies) = (self.origin.companions(), self.extensions().copied_files);
+        companions.into_iter().chain(self.origin.base()).chain(&copies).try_for_each(check_file)?;
+        let allowed = "omitted without origin.model.companions";
+        need(copies.is_none() || companions.is_some(), "extensions.copied_files", "set", allowed)?;
         let is_adapted = self.model.language().is_some_and(|model| model.adapters.is_some());
         let has_base = self.origin.base().is_some();
         let which = "set when LoRA adapters are trained, and omitted otherwise";

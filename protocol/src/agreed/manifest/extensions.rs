@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::need;
 use super::planned_link::PlannedLink;
-use super::{Admission, FastRounds, Manifest, ManifestError, Origin, Schema};
+use super::{Admission, DataFile, FastRounds, Manifest, ManifestError, Origin, Schema};
 use crate::agreed::committee::{Committee, MAX_SEATS};
 use crate::agreed::election::FEWEST;
 use crate::agreed::membership::MAX_MEMBERS;
@@ -100,6 +100,8 @@ pub struct Extensions {
     pub drift_correction: Option<u64>,
     /// See [`Features::flexible_steps`](super::Features::flexible_steps).
     pub flexible_steps: bool,
+    /// The licences and the further vocabulary files of a pretrained model, which its exports get.
+    pub copied_files: Option<DataFile>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -185,6 +187,7 @@ impl Extensible for Extensions {
             patience,
             drift_correction,
             flexible_steps,
+            copied_files,
             #[cfg(test)]
             example,
         } = self;
@@ -224,6 +227,7 @@ impl Extensible for Extensions {
             Field { name: "patience", since: Version(0, 4, 0), value: patience },
             Field { name: "drift_correction", since: Version(0, 4, 0), value: drift_correction },
             Field { name: "flexible_steps", since: Version(0, 4, 0), value: flexible_steps },
+            Field { name: "copied_files", since: Version(0, 4, 0), value: copied_files },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

@@ -92,7 +92,10 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         return Err(no_text(&shape, "exported because the session has no table schema"));
     }
     let tokenizer = offline.tokenizer();
-    let companions = TextSettings::of(&offline)?.companions;
+    let mut companions = TextSettings::of(&offline)?.companions;
+    if let Some(file) = offline.charter.manifest.extensions().copied_files {
+        companions = companions.with_copies(&offline.folder.blobs().join(file.root.to_string()))?;
+    }
     let precision = match options.dtype {
         None | Some(NumberType::F32) => Precision::F32,
         Some(NumberType::Bf16) => Precision::Bf16,
