@@ -194,17 +194,17 @@ fn a_slow_link_alone_lengthens_the_period_of_a_named_method() {
     assert!(job.manifest(flags).method.period() >= 200);
 }
 
-/// A round of five peers has 5 x 15 x 8 x 64 tokens, and a fifth seat must be earned in 64 rounds.
+/// A round of seven peers has 7 x 15 x 8 x 64 tokens, and a fifth seat must be earned in 64 rounds.
 #[test]
 fn a_short_session_is_estimated_with_the_four_voters_that_it_gets() {
     let flags =
         Overrides { method: Some(MethodName::Co2), period: Some(15), batch: Some(8), ..Overrides::default() };
-    let peers = ExpectedPeers { count: Some(5), ..ExpectedPeers::default() };
+    let peers = ExpectedPeers { count: Some(7), ..ExpectedPeers::default() };
     let voters = [60, 70].map(|rounds| {
-        let job = Job { tokens: rounds * 38_400, peers, ..Job::plain(Kind::Scratch, "gpt:2-2-64-64") };
+        let job = Job { tokens: rounds * 53_760, peers, ..Job::plain(Kind::Scratch, "gpt:2-2-64-64") };
         job.settings(flags).around.peers.voters
     });
-    assert_eq!(voters, [4, 5]);
+    assert_eq!(voters, [4, 7]);
 }
 
 #[test]
