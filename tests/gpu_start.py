@@ -14,7 +14,7 @@ from typing import Any
 from findings import Figure, Findings, within
 from needs import ROOT
 
-NEW = "new t --data=text.txt --tokens=10M --period=4 --seed=1 --threads=1 --listen=127.0.0.1:0 --no-upnp"
+NEW = "new t --data=text.txt --tokens=10M --seed=1 --threads=1 --listen=127.0.0.1:0 --no-upnp"
 LOG, NOTES = Path("driver.log"), Path("notes.txt")
 
 
@@ -66,7 +66,7 @@ def logged(kind: str) -> list[list[str]]:
 
 def starts() -> Findings:
     environment = prepare() | {"STAND_IN_MIB": "5200"}
-    for name, words in ("first", f"{NEW} --model=gpt:gpt2 --batch=64 --device=gpu"), ("second", "run"):
+    for name, words in ("first", f"{NEW} --period=4 --model=gpt:gpt2 --batch=64 --device=gpu"), ("second", "run"):
         dry_start("gpt2", words, environment)
         shaders = [digest for (digest,) in logged("shader")]
         yield Figure(f"pipelines of the {name} start", len(shaders))
@@ -78,7 +78,7 @@ def starts() -> Findings:
     # Kernels are timed on the buffers that training then uses.
     losses = []
     for device in "cpu", "gpu":
-        words = f"{NEW} --model=gpt:1-1-8-8 --batch=1 --stop-at=400 --device={device}"
+        words = f"{NEW} --period=4 --model=gpt:1-1-8-8 --batch=1 --stop-at=400 --device={device}"
         with node(device, words, environment) as program:
             losses.append(next(events(program, "evaluated"))["loss"])
     yield from within("difference from the CPU's loss after tuning", abs(losses[0] - losses[1]), 0, 0.001)
@@ -88,20 +88,22 @@ def set_limit(folder: str, megabytes: int) -> None:
     subprocess.run(["driftless", f"--dir={folder}", "set", f"--memory={megabytes}MB"], check=True, capture_output=True)
 
 
-def train(program: subprocess.Popen[bytes]) -> None:
+def train(program: subprocess.Popen[bytes], period: int) -> None:
     """Waits for three rounds."""
     steps = (event["step"] for event in events(program, "trained"))
-    end = next(steps) + 12
+    end = next(steps) + 3 * period
     next(step for step in steps if step >= end)
 
 
 def peak_memory(folder: str, model: str, limit: int, environment: dict[str, str]) -> tuple[float, float]:
     """The peak resident memory and what `new` has stated, in MB. The stand-in's buffers are part of the process."""
     set_limit(folder, limit)
-    dry_start(folder, f"{NEW} {model} --device=gpu", environment)
+    # Each of a model's fragments takes a step of the period.
+    period = 10 if "llama:135m" in model else 4
+    dry_start(folder, f"{NEW} --period={period} {model} --device=gpu", environment)
     number, unit = re.findall(r"needs (\S+) (\S+) of memory and", NOTES.read_text())[0]
     with node(folder, "run", environment) as program:
-        train(program)
+        train(program, period)
         # It writes a checkpoint first.
         program.terminate()
         list(program.stdout or ())
