@@ -1,6 +1,7 @@
 """The checks of `./test long` for the start and the memory of a GPU, on the stand-in of stand_in_gpu.c."""
 
 import json
+import math
 import os
 import random
 import re
@@ -52,12 +53,15 @@ def events(program: subprocess.Popen[bytes], name: str) -> Iterator[Any]:
     raise RuntimeError(NOTES.read_text())
 
 
-def dry_start(folder: str, words: str, environment: dict[str, str]) -> None:
-    """Sizes and tunes without computing anything, so the start ends at its self-test."""
+def dry_start(folder: str, words: str, environment: dict[str, str]) -> bool:
+    """Sizes and tunes without computing anything, so the start ends at its self-test. Returns whether it fits."""
     with node(folder, words, environment | {"STAND_IN_DRY": "all"}) as program:
         said = program.communicate()[0].decode() + NOTES.read_text()
+    if "does not have enough memory" in said:
+        return False
     if "failed its self-test" not in said:
         raise RuntimeError(said)
+    return True
 
 
 def logged(kind: str) -> list[list[str]]:
@@ -67,7 +71,8 @@ def logged(kind: str) -> list[list[str]]:
 def starts() -> Findings:
     environment = prepare() | {"STAND_IN_MIB": "5200"}
     for name, words in ("first", f"{NEW} --period=4 --model=gpt:gpt2 --batch=64 --device=gpu"), ("second", "run"):
-        dry_start("gpt2", words, environment)
+        if not dry_start("gpt2", words, environment):
+            yield f"the {name} start lacks memory"
         shaders = [digest for (digest,) in logged("shader")]
         yield Figure(f"pipelines of the {name} start", len(shaders))
         yield from within(f"repeated pipelines of the {name} start", len(shaders) - len(set(shaders)), 0, 0)
@@ -95,20 +100,26 @@ def train(program: subprocess.Popen[bytes], period: int) -> None:
     next(step for step in steps if step >= end)
 
 
-def peak_memory(folder: str, model: str, limit: int, environment: dict[str, str]) -> tuple[float, float]:
-    """The peak resident memory and what `new` has stated, in MB. The stand-in's buffers are part of the process."""
+def peak_memory(folder: str, model: str, limit: int, environment: dict[str, str]) -> tuple[float | None, float]:
+    """The peak resident memory, unless the start is refused, and what `new` has stated, in MB.
+
+    The stand-in's buffers are part of the process.
+    """
     set_limit(folder, limit)
     # Each of a model's fragments takes a step of the period.
     period = 10 if "llama:135m" in model else 4
-    dry_start(folder, f"{NEW} --period={period} {model} --device=gpu", environment)
+    fits = dry_start(folder, f"{NEW} --period={period} {model} --device=gpu", environment)
     number, unit = re.findall(r"needs (\S+) (\S+) of memory and", NOTES.read_text())[0]
+    stated = float(number) * (1000 if unit == "GB" else 1)
+    if not fits:
+        return None, stated
     with node(folder, "run", environment) as program:
         train(program, period)
         # It writes a checkpoint first.
         program.terminate()
         list(program.stdout or ())
         peak = os.wait4(program.pid, 0)[2].ru_maxrss * 1024 / 1e6
-    return peak, float(number) * (1000 if unit == "GB" else 1)
+    return peak, stated
 
 
 def sessions() -> Iterator[tuple[str, int]]:
@@ -130,6 +141,9 @@ def memory() -> Findings:
     of_limit, of_stated = [], []
     for index, (model, limit) in enumerate(sessions()):
         peak, stated = peak_memory(str(index), model, limit, environment)
+        if peak is None:
+            yield from within(f"MB stated for refused session {index}", stated, limit, math.inf)
+            continue
         print(f"limit {limit} MB, stated {stated:.0f} MB, peak {peak:.0f} MB", flush=True)
         of_limit.append(100 * peak / limit)
         of_stated.append(100 * peak / stated)
