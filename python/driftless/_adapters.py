@@ -20,10 +20,12 @@ def unadapted_layers(model: Any) -> list[str]:
     def is_excluded(name: str, layer: Any) -> bool:
         place, _, own = name.rpartition(".")
         parent = type(model.get_submodule(place)).__name__
-        # Mamba's kernels read this matrix directly, and a router returns more than its product.
-        is_bypassed = own == "out_proj" and ("Mamba" in parent or "Mixer" in parent)
+        # Mamba's kernels read these matrices directly.
+        is_bypassed = own in ("dt_proj", "x_proj", "out_proj") and ("Mamba" in parent or "Mixer" in parent)
+        # A router returns more than its product, and a grouped layer's matrix is block-diagonal.
+        is_special = any(word in type(layer).__name__ for word in ("Router", "Grouped"))
         is_frozen = type(layer.weight) is nn.Parameter and not layer.weight.requires_grad
-        return is_bypassed or is_frozen or "Router" in type(layer).__name__
+        return is_bypassed or is_special or is_frozen
 
     layers = ((name, one) for name, one in model.named_modules() if isinstance(one, LINEAR))
     return [name for name, layer in layers if is_excluded(name, layer)]

@@ -16,6 +16,7 @@ LARGE_WEIGHTS = dict(initializer_range=0.2)
 DELTA = dict(linear_key_head_dim=8, linear_value_head_dim=8, linear_num_key_heads=2, linear_num_value_heads=2)
 DELTA |= dict(layer_types=["linear_attention", "full_attention"])
 MAMBA = dict(ssm_state_size=8, mamba_num_heads=4, mamba_head_dim=16, n_groups=1, chunk_size=8)
+LOW_RANK = dict(q_lora_rank=16, o_lora_rank=16, o_groups=2, index_n_heads=2, index_head_dim=16)
 VISION = dict(hidden_size=16, intermediate_size=16, patch_size=2)
 VIT = VISION | dict(num_hidden_layers=1, num_attention_heads=2, image_size=8)
 QWEN_VIT = VISION | dict(depth=1, num_heads=2, out_hidden_size=32, num_position_embeddings=16)
@@ -39,6 +40,8 @@ FAMILIES = {
     "granite": ({}, None),
     "olmo3": ({}, None),
     "nemotron_h": (MAMBA | dict(layers_block_type=["mamba", "attention", "mlp"], num_hidden_layers=3), None),
+    "jamba": (dict(attn_layer_period=2, attn_layer_offset=1, num_experts=1, use_mamba_kernels=False), None),
+    "deepseek_v4": (LOW_RANK | dict(n_routed_experts=4, num_experts_per_tok=2, moe_intermediate_size=16), None),
 }
 
 
