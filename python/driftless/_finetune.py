@@ -27,6 +27,8 @@ _UNLEARNED = 1 << 31
 _LONGEST_CONTEXT = 2048
 # The most sequences that the validation loss is measured on.
 _VALIDATED = 64
+# The tokens with which a model is checked for being causal.
+_PROBED = 16
 _MISMATCH = "this model is not the session's"
 
 
@@ -89,8 +91,7 @@ def _validate(model: Any, steps: Steps, samples: list[torch.Tensor], when: str) 
     model.eval()
     total, count = 0.0, 0
     for inputs, targets in _batch(samples[:_VALIDATED]):
-        logits = steps.logits(inputs[None])[0]
-        total += torch.nn.functional.cross_entropy(logits, targets.to(logits.device), reduction="sum").item()
+        total += steps.loss(inputs[None], targets[None]).item()
         count += int((targets >= 0).sum())
     if count:
         print(f"validation loss {when}: {total / count:.4f}", flush=True)
@@ -174,6 +175,9 @@ class _Trainer:
     def validate(self, when: str) -> None:
         try:
             _validate(self.model, self._steps, self._data.validation, when)
+            if self._steps.sees_later_tokens(self._data.training[0][:_PROBED].long() % _UNLEARNED):
+                reason = "this model sees the tokens that it should predict, so its loss and the result are meaningless"
+                logger.warning("warning: %s. %s", reason, OWN_SCRIPT)
         except (AttributeError, NotImplementedError, TypeError, ValueError) as error:
             raise DriftlessError(f"this model cannot run on text alone ({error}). {OWN_SCRIPT}") from error
 

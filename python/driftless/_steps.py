@@ -24,6 +24,10 @@ IGNORED = -100
 Sequences = list[tuple[torch.Tensor, torch.Tensor]]
 # For each parameter: the tensors of its size in an optimizer's state, and the temporary ones while it is updated.
 _OPTIMIZER_TENSORS = {"AdamW": (2, 3), "Muon": (1, 6), "SGD": (0, 2)}
+# These attend in both directions among the tokens of type 0, and without types among all tokens.
+_PREFIX_MODELS = ("paligemma",)
+# Rounding may change a causal model's logits by this share of what another input does.
+_MAX_ROUNDING = 0.02
 
 
 @dataclass(frozen=True)
@@ -147,17 +151,35 @@ class Steps:
             block.training = True
         return True
 
-    def logits(self, inputs: torch.Tensor) -> torch.Tensor:
+    def loss(self, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
+        """The sum over the learned tokens."""
+        labels = targets.to(self._device).flatten()
+        return nn.functional.cross_entropy(self._logits(inputs, targets).flatten(0, 1), labels, reduction="sum")
+
+    def _logits(self, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
+        """(B, T, V) for inputs and targets of (B, T)."""
+        given = {"input_ids": inputs.to(self._device)}
+        if self._model.config.model_type in _PREFIX_MODELS:
+            is_learned = (targets.to(self._device) >= 0).long()
+            # The prompt ends with the input that predicts the first learned token.
+            given["token_type_ids"] = (is_learned.cumsum(1) > is_learned).long()
         with torch.autocast(self._device.type, self._precision, enabled=self._precision != torch.float32):
-            logits: torch.Tensor = self._model(input_ids=inputs.to(self._device), use_cache=False).logits
+            logits: torch.Tensor = self._model(**given, use_cache=False).logits
         return logits.float()
+
+    @torch.no_grad()
+    def sees_later_tokens(self, tokens: torch.Tensor) -> bool:
+        """Whether the first prediction depends on the later of these tokens. The model's dropout must be off."""
+        inputs = torch.stack([tokens, tokens[:1].expand_as(tokens)])
+        changes = self._logits(inputs, inputs).diff(dim=0)[0].norm(dim=1)
+        return bool(changes[0] > _MAX_ROUNDING * changes.max())
 
     def _backward(self, sequences: Sequences) -> torch.Tensor:
         learned = sum(int((targets >= 0).sum()) for _, targets in sequences)
         total = torch.zeros((), device=self._device)
         for inputs, targets in _passes(sequences, self._tokens):
-            begun, targets = time.monotonic(), targets.to(self._device).flatten()
-            loss = nn.functional.cross_entropy(self.logits(inputs).flatten(0, 1), targets, reduction="sum")
+            begun = time.monotonic()
+            loss = self.loss(inputs, targets)
             self._scaler.scale(loss / learned).backward()
             total += loss.detach()
             if self._share < 1:

@@ -142,6 +142,24 @@ def test_a_quantized_base_is_merged_and_replaces_an_earlier_result(bits, error, 
     assert error / 2 < ((after - before).abs() / before.abs().amax(1, keepdim=True)).max() <= error
 
 
+@pytest.mark.long
+def test_every_adapter_of_a_quantized_state_space_model_is_trained(folders):
+    save_base("jamba", BASE)
+    assert alone(folders[0], "--lora --base-bits 8 --adapters") == 0
+    is_trained = [one.any() for name, one in weights("t-adapter", "adapter_model").items() if "lora_B" in name]
+    assert is_trained and all(is_trained)
+
+
+@pytest.mark.parametrize("is_bidirectional", [False, True])
+def test_a_model_that_sees_its_targets_gets_a_warning_before_it_joins(is_bidirectional, folders, caplog, capsys):
+    save_base("gemma3_text", BASE)
+    config = json.loads((BASE / "config.json").read_text())
+    (BASE / "config.json").write_text(json.dumps(config | {"use_bidirectional_attention": is_bidirectional}))
+    assert main(["finetune", "--join=nothing", "--data=chats.jsonl", f"--from={BASE}", f"--dir={folders[0]}"]) == 1
+    assert "validation loss before" in capsys.readouterr().out
+    assert ("sees the tokens that it should predict" in caplog.text) == is_bidirectional
+
+
 def test_what_cannot_work_is_refused_before_the_weights_are_read(folders, capsys):
     def refusal(flags):
         assert alone(folders[0], flags) == 1

@@ -4,13 +4,14 @@ import copy
 
 import pytest
 import torch
-from transformers import AutoModelForCausalLM
+from families import LARGE_WEIGHTS, TEXT, VIT
+from transformers import AutoModelForCausalLM, PaliGemmaConfig, PaliGemmaForConditionalGeneration
 
 from driftless import DriftlessError, _memory
 from driftless._base import _LEVELS, FrozenLinear
 from driftless._device import fastest_precision, has_bfloat16
 from driftless._muon import Muon
-from driftless._steps import Settings, Steps
+from driftless._steps import IGNORED, Settings, Steps
 
 CPU = torch.device("cpu")
 TOKENS = torch.randint(257, (8, 17), generator=torch.Generator().manual_seed(0))
@@ -31,6 +32,21 @@ def expected(pretrained):
     model = AutoModelForCausalLM.from_pretrained(pretrained)
     gradients = torch.autograd.grad(model(input_ids=TOKENS, labels=TOKENS).loss, list(model.parameters()))
     return -torch.cat([gradient.flatten() for gradient in gradients])
+
+
+@pytest.mark.parametrize("prompt", [1, 5])
+def test_a_prefix_model_has_the_loss_of_generating_its_answers_token_by_token(prompt):
+    config = PaliGemmaConfig(text_config=TEXT | LARGE_WEIGHTS, vision_config=dict(VIT), projection_dim=32)
+    model, rows, losses = PaliGemmaForConditionalGeneration(config).eval(), [TOKENS[0, :10], TOKENS[1, :7]], []
+    for row in rows:
+        for known in range(prompt, len(row)):
+            types = (torch.arange(known) >= prompt).long()
+            logits = model(input_ids=row[None, :known], token_type_ids=types[None]).logits
+            losses.append(-logits[0, -1].log_softmax(0)[row[known]])
+    sequences = [(row[:-1], row.masked_fill(torch.arange(len(row)) < prompt, IGNORED)[1:]) for row in rows]
+    steps = Steps(model, Settings(CPU, 4096))
+    torch.testing.assert_close(steps.gradient(sequences, []), torch.stack(losses).mean())
+    assert not steps.sees_later_tokens(TOKENS[0])
 
 
 def with_memory_for(tokens, recomputed_tokens=0):
