@@ -74,6 +74,12 @@ pub(super) fn message(role: &str, content: &str) -> Value {
     Value::from_pairs([("role", role), ("content", content)])
 }
 
+/// The message with its content as a list of one text part.
+pub(super) fn in_parts(message: &Value) -> Value {
+    let Some(text) = field(message, "content") else { return message.clone() };
+    with(message, "content", vec![Value::from_pairs([("type", Value::from("text")), ("text", text)])])
+}
+
 /// A field of an object, unless it is missing or null.
 pub(super) fn field(object: &Value, name: &str) -> Option<Value> {
     object.get_attr(name).ok().filter(|value| !value.is_undefined() && !value.is_none())

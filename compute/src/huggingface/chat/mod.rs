@@ -35,6 +35,8 @@ pub struct ChatTemplate {
     tokens: Map<String, serde_json::Value>,
     /// Whether the source has `{% generation %}` blocks.
     has_blocks: bool,
+    /// Whether it writes content only if that is a list of parts, as those of many multimodal models do.
+    needs_parts: bool,
     /// Determined at the first use. A template is only ever used with its own model's tokenizer.
     turns: OnceLock<Turns>,
 }
@@ -78,7 +80,18 @@ impl ChatTemplate {
         }
         let tokens =
             TOKENS.iter().filter_map(|name| Some(((*name).into(), companions.token(name)?))).collect();
-        Ok(Some(ChatTemplate { environment, builtin, tokens, has_blocks, turns: OnceLock::new() }))
+        let turns = OnceLock::new();
+        let plain = ChatTemplate { environment, builtin, tokens, has_blocks, needs_parts: false, turns };
+        let needs_parts = !plain.writes_content(Value::clone) && plain.writes_content(conversation::in_parts);
+        Ok(Some(ChatTemplate { needs_parts, ..plain }))
+    }
+
+    /// Whether it writes a question and its answer, if their messages have this `form`.
+    fn writes_content(&self, form: fn(&Value) -> Value) -> bool {
+        let probes = [("user", "driftless-question"), ("assistant", "driftless-answer")];
+        let messages = probes.map(|(role, content)| form(&conversation::message(role, content)));
+        let text = self.render(&messages, &[], false).unwrap_or_default();
+        probes.iter().all(|(_, content)| text.contains(content))
     }
 
     /// Renders a conversation for training. `json` is an object with `messages`, and optionally `tools`, `documents`
@@ -138,7 +151,9 @@ impl ChatTemplate {
         let tokens =
             self.tokens.iter().map(|(name, token)| (Value::from(name.as_str()), Value::from(Serde(token))));
         let absent = ["tools", "documents"].map(|name| (Value::from(name), Value::from(())));
-        let given = [("messages", Value::from(messages.to_vec())), ("add_generation_prompt", prompts.into())];
+        let form = if self.needs_parts { conversation::in_parts } else { Value::clone };
+        let messages: Vec<Value> = messages.iter().map(form).collect();
+        let given = [("messages", Value::from(messages)), ("add_generation_prompt", prompts.into())];
         let given = given.map(|(name, value)| (Value::from(name), value));
         let all = tokens.chain(absent).chain(variables.iter().cloned()).chain(given);
         jinja::render(&self.environment, name, Value::from_pairs(all))

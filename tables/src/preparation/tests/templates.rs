@@ -46,6 +46,20 @@ fn what_the_generation_prompt_writes_is_not_learned() {
 }
 
 #[test]
+fn a_template_that_takes_only_lists_of_parts_gets_them() {
+    let each = "{% for part in m.content if part.type == 'text' %}{{ part.text }}{% endfor %}";
+    let marked = ["{% generation %}", each, "{% endgeneration %}"].concat();
+    let parts = json!({ "role": "assistant", "content": [{ "type": "text", "text": "S" }] });
+    for content in [each, &marked, "{{ '' + m.content[0].text }}"] {
+        let opening = r"{% for m in messages %}{{ '<|im_start|>' + m.role + '\n' }}";
+        let model = Model::new(&[opening, content, r"{{ '<|im_end|>\n' }}{% endfor %}", PROMPT].concat());
+        let (samples, notes) = model.learns("a.jsonl", chat(json!(["Q", "2.", "R", parts])));
+        assert_eq!(samples, ["^user\nQ$\n^assistant\n[[2.$]]\n^user\nR$\n^assistant\n[[S$]]\n"], "{content}");
+        assert!(!notes.contains("warning"), "{notes}");
+    }
+}
+
+#[test]
 fn a_tool_call_is_learned_and_its_result_is_not() {
     let call = r#""tool_calls": [{"function": {"name": "double", "arguments": {"x": 1, "a": "<é>"}}}]"#;
     let written = r#"<tool_call>{"name": "double", "arguments": {"x": 1, "a": "<é>"}}</tool_call>"#;
