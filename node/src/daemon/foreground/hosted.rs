@@ -25,6 +25,8 @@ use crate::terminal::tensorboard::EventFile;
 
 /// After this long, a paused session is restarted without its engine.
 const LONG_PAUSE: Duration = Duration::from_secs(300);
+/// How often such a session returns the memory that it has freed while it applied blocks.
+const TRIM_EVERY: Duration = Duration::from_secs(10);
 /// The least that a disk writes for one sync.
 const DISK_BLOCK: u64 = 4096;
 
@@ -80,6 +82,8 @@ pub(super) struct Running {
     pub is_closing: bool,
     /// The disk writes that have been counted.
     written: u64,
+    /// When freed memory was last returned to the system.
+    trimmed: Instant,
 }
 
 impl Hosted {
@@ -221,8 +225,16 @@ impl Hosted {
             (handle.control(), handle.status.clone(), (options.caps, options.writes_per_day));
         // The stored pause may have changed since the session read it, which `steer` corrects.
         let is_paused = handle.starts_paused;
-        self.running =
-            Some(Running { control, status, fixed, has_engine, is_paused, is_closing: false, written: 0 });
+        self.running = Some(Running {
+            control,
+            status,
+            fixed,
+            has_engine,
+            is_paused,
+            is_closing: false,
+            written: 0,
+            trimmed: Instant::now(),
+        });
         earlier
     }
 
@@ -231,6 +243,10 @@ impl Hosted {
         let (is_offline, has_script, wants_engine) =
             (self.is_offline(), self.has_script(), self.wants_engine());
         let Some(running) = self.running.as_mut().filter(|running| !running.is_closing) else { return };
+        if !running.has_engine && running.trimmed.elapsed() >= TRIM_EVERY {
+            memory::trim();
+            running.trimmed = Instant::now();
+        }
         let is_long = self.hold.as_ref().is_some_and(|(_, since)| since.elapsed() >= LONG_PAUSE);
         let engine_is_wrong = if running.has_engine { is_long || self.is_resizing } else { wants_engine };
         // A restart would end a script's training loop.
