@@ -53,9 +53,9 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
         &["uptime) | Per {minutes} minutes ({uptime}%) |", "| {peers} | 98.1% (17.5%) | {share}% "],
     ),
     (
-        "distilgpt2 with LoRA | {least} to {most} GB | all its parameters: {full_least} to {full_most} GB",
+        "distilgpt2 with LoRA | {lora} GB | all its parameters: {full} GB",
         BENCHMARKS,
-        &["distilgpt2 takes {full_least} to {full_most} GB in full, and {least} to {most} GB with `--lora`"],
+        &["distilgpt2 takes {full} GB in full, and {lora} GB with `--lora`"],
     ),
     ("A round counts at most {peers} contributors", "organizers/large-sessions.md", &["A slot counts at most {peers} contributors"]),
     ("and beyond {peers} each adds little", BENCHMARKS, &["Beyond {peers} peers, each adds little"]),
