@@ -20,6 +20,8 @@ Json = dict[str, Any]
 # A crate's name, and an item's number in it.
 Id = tuple[str, str]
 TYPES = ("struct", "enum", "trait", "type_alias")
+# These crates promise only what the others re-export, without the methods and fields that they hide.
+INTERNAL_CRATES = {"driftless_runtime", "driftless_script"}
 # Programs cannot call `Drop`, and stable Rust cannot name the other traits.
 INTERNAL = ("Drop", "Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 # Fields of rustdoc's JSON that list members, which are compared one by one, or that are no part of a signature.
@@ -27,9 +29,26 @@ IGNORED = {"impls", "implementations", "items", "variants", "kind", "const", "ex
 IGNORED |= {"has_stripped_variants", "discriminant", "is_const"}
 
 
+def drop_hidden_members(index: Json) -> None:
+    """Makes hidden methods and fields look private."""
+
+    def shown(numbers: list[int]) -> list[int]:
+        return [number for number in numbers if "doc(hidden)" not in str(index[str(number)]["attrs"])]
+
+    for inner in (item["inner"] for item in index.values()):
+        if "impl" in inner and not inner["impl"]["trait"]:
+            inner["impl"]["items"] = shown(inner["impl"]["items"])
+        if "struct" in inner and "plain" in inner["struct"]["kind"]:
+            plain = inner["struct"]["kind"]["plain"]
+            plain["has_stripped_fields"] |= shown(plain["fields"]) != plain["fields"]
+            plain["fields"] = shown(plain["fields"])
+
+
 class Api:
     def __init__(self, crates: dict[str, Json]) -> None:
         self.crates = crates
+        for name in INTERNAL_CRATES & crates.keys():
+            drop_hidden_members(crates[name]["index"])
         self.defined = {
             (entry["kind"], *entry["path"]): (name, number)
             for name, crate in crates.items()
@@ -38,7 +57,8 @@ class Api:
         }
         self.public: dict[str, Id] = {}
         for name, crate in crates.items():
-            self.walk((name, str(crate["root"])), name, ())
+            if name not in INTERNAL_CRATES:
+                self.walk((name, str(crate["root"])), name, ())
         self.names: dict[Id, str] = {}
 
     def item(self, id: Id) -> tuple[str, str, Any]:
@@ -83,10 +103,18 @@ class Api:
         if "id" in value and "path" in value:
             defined = "::".join(self.crates[crate]["paths"].get(str(value["id"]), {}).get("path", [value["path"]]))
             id = self.resolve(crate, value["id"])
-            return [self.names.get(id, defined) if id else defined, self.describe(crate, value["args"], owner)]
+            # Programs cannot name a type without a public path, so its crate does not matter.
+            name = self.names.get(id, defined.partition("::")[2]) if id else defined
+            return [name, self.describe(crate, value["args"], owner)]
         if "is_c_variadic" in value:
             value = {"inputs": [kind for _, kind in value["inputs"]], "output": value["output"]}
         return {key: self.describe(crate, one, owner) for key, one in value.items() if key not in IGNORED}
+
+    def is_for_another_type(self, block: Json, id: Id) -> bool:
+        """Within a crate, rustdoc lists `impl From<A> for B` under A too. It is compared under B."""
+        target = block["for"].get("resolved_path")
+        other = self.resolve(id[0], target["id"]) if target else None
+        return other != id and other in self.names
 
     def signatures(self, id: Id, path: str, owner: str) -> Iterator[tuple[str, Any]]:
         """Those of an item, and of its fields, variants, methods and implemented traits."""
@@ -103,6 +131,8 @@ class Api:
             block = self.item((crate, str(number)))[2]
             if not block["trait"]:
                 members += block["items"]
+            elif self.is_for_another_type(block, id):
+                continue
             elif not (block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in INTERNAL):
                 yield f"{path} implements {self.describe(crate, block['trait'], owner)}", True
         for member in ((crate, str(number)) for number in members if number is not None):

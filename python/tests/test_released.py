@@ -96,11 +96,18 @@ SIGNATURES_OF_14DA2612 = {
     "lightning.DriftlessCallback.create": lambda name, *, private=True, **options: 0,
     "lightning.DriftlessCallback.join": lambda invitation, **options: 0,
 }
+# Only what has been added since.
+SIGNATURES_OF_247F8582 = {
+    "create": lambda name, model, optimizer, *, dataset_size, batch_size, local=(), drift_correction=True, **options: 0,
+    "join": lambda invitation, model, optimizer, *, local=(), **options: 0,
+    "Report.__call__": lambda self, loss, *, samples, accuracy=None, **named: 0,
+    "simulated_peer": lambda: 0,
+}
 
 
-@pytest.mark.parametrize("name", SIGNATURES_OF_14DA2612)
-def test_the_signatures_of_14da2612_gain_only_optional_parameters(name):
-    before = inspect.signature(SIGNATURES_OF_14DA2612[name]).parameters
+@pytest.mark.parametrize(("name", "released"), [*SIGNATURES_OF_14DA2612.items(), *SIGNATURES_OF_247F8582.items()])
+def test_released_signatures_gain_only_optional_parameters(name, released):
+    before = inspect.signature(released).parameters
     now = inspect.signature(pkgutil.resolve_name(f"driftless.{name}")).parameters
     for at, old in enumerate(before.values()):
         assert now[old.name].kind == old.kind and old.default in (old.empty, now[old.name].default)
@@ -112,6 +119,17 @@ def test_the_signatures_of_14da2612_gain_only_optional_parameters(name):
 def test_the_names_of_14da2612():
     assert {"DriftlessError", "Peer", "Report", "create", "join"} <= set(driftless.__all__)
     assert {"batch_size", "epoch", "invitation", "is_complete", "progress", "total_steps"} <= set(dir(driftless.Peer))
+
+
+def test_the_names_of_247f8582():
+    assert {"Metrics", "SimulatedPeer", "simulated_peer"} <= set(driftless.__all__) and hasattr(driftless.Peer, "metrics")
+    metrics = {"height", "sites", "samples", "loss", "accuracy", "named", "since_best"}
+    assert metrics <= set(inspect.signature(driftless.Metrics).parameters)
+    assert {"number", "count", "seed"} <= set(inspect.signature(driftless.SimulatedPeer).parameters)
+
+
+def test_the_command_line_of_247f8582():
+    _parser().parse_args(["finetune", "--name=n", "--from=m", "--data=a", "--lora", "--base-bits=4", "--adapters"])
 
 
 @pytest.mark.parametrize(

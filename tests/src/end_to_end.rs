@@ -41,7 +41,7 @@
 //! | `bad_input` | every wrong file, word and port has an error of its own |
 //! | `documents` | their commands run, and so do those of earlier releases; their links and paths exist; the README's figures are the manual's |
 //! | `terminal` | output that is lost, a hang-up, commands to paste, units |
-//! | `released_paths`, `released_e85b8a00`, `released_14da2612` | no process: what the library crates offered is still there, and no exhaustive type has grown |
+//! | `released_api` | no process: what the library crates offered is still there, and no exhaustive type has grown |
 //! | `released_engine` | an engine of fad18c7e trains on under a scaled learning rate |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
@@ -76,14 +76,10 @@ mod private_data;
 mod reach;
 mod real_and_simulated;
 #[rustfmt::skip]
-#[path = "released/14da2612.rs"]
-mod released_14da2612;
-#[rustfmt::skip]
-#[path = "released/e85b8a00.rs"]
-mod released_e85b8a00;
+#[path = "released/api.rs"]
+mod released_api;
 #[path = "released/engine.rs"]
 mod released_engine;
-mod released_paths;
 mod restricted_networks;
 mod same_settings;
 mod silos;
