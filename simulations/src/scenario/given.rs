@@ -75,8 +75,12 @@ pub(super) fn with_session(
         merge_hyperparameters(method, &tables, name)?;
     }
     merge(&mut table, &fields);
-    // Line numbers in the merged text would mean nothing to the scenario's author.
-    toml::Value::Table(table).try_into().map_err(|error| session(text::explain("", &error)))
+    // Reading the table itself would compile a second copy of the manifest's large reader.
+    let merged = toml::to_string(&table).map_err(|error| session(error.to_string()))?;
+    toml::from_str(&merged).map_err(|error| {
+        // Line numbers in the merged text would mean nothing to the scenario's author.
+        session(text::explain("", &serde::de::Error::custom(error.message())))
+    })
 }
 
 /// Words an error about an option of `driftless new` for a scenario's field of the same name.

@@ -2,6 +2,9 @@
 //!
 //! Durations are written with a unit (`"60s"`, `"500ms"`, `"10min"`), keys and hashes as 64 hex digits,
 //! a model as its name or its shape. Fields with a general default may be left out.
+//!
+//! Serde generates much code for a manifest, and it runs once per command. The functions that use it are `#[inline]`, so
+//! that it is compiled in the program that calls them, and not at this crate's high level of optimization.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +18,7 @@ impl Manifest {
     pub(crate) const USUAL_SLOWEST_LINK: u64 = 125_000;
 
     /// Reads and checks a manifest. An unknown field is refused, with the nearest known name.
+    #[inline]
     pub fn from_toml(text: &str) -> Result<Manifest, ManifestError> {
         if text.len() > Manifest::MAX_BYTES {
             let limit = Manifest::MAX_BYTES;
@@ -29,6 +33,7 @@ impl Manifest {
     }
 
     /// Writes a manifest that [`Manifest::from_toml`] reads back as itself.
+    #[inline]
     pub fn to_toml(&self) -> Result<String, ManifestError> {
         self.check()?;
         toml::to_string_pretty(self).map_err(|error| ManifestError::Toml(error.to_string()))
@@ -141,6 +146,7 @@ pub(super) mod extensions {
     type Entries = BTreeMap<String, Entry>;
 
     /// Looks for unknown extensions before the other fields are read, since those may depend on them.
+    #[inline]
     pub(super) fn check_known(text: &str) -> Result<(), String> {
         #[derive(Deserialize)]
         struct Outline {
