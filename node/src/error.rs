@@ -6,10 +6,10 @@ use crate::creation::config::TermsError;
 use crate::creation::successor::SuccessionError;
 use crate::daemon::local_socket::AskError;
 use crate::daemon::settings::ConfigError;
-use crate::offline::OfflineError;
-use crate::privacy::PrivacyError;
-use crate::session::node::NodeError;
-use crate::store::StoreError;
+use driftless_runtime::offline::OfflineError;
+use driftless_runtime::privacy::PrivacyError;
+use driftless_runtime::session::node::NodeError;
+use driftless_runtime::store::StoreError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub enum CommandError {
     HuggingFace(#[from] driftless_compute::huggingface::HuggingFaceError),
     /// The data plane benchmark failed.
     #[error(transparent)]
-    Bench(#[from] crate::blobs::bench::BenchError),
+    Bench(#[from] driftless_network::blobs::bench::BenchError),
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {

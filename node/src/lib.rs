@@ -30,27 +30,17 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod best;
+mod api;
 pub mod cli;
 mod creation;
 pub mod daemon;
-mod earlier;
-pub mod engine;
 mod error;
-mod files;
-pub mod founding;
 mod inference;
-pub mod offline;
-mod privacy;
-mod released;
-pub mod session;
-pub mod silos;
-pub mod store;
-pub mod succession;
+mod states;
 mod terminal;
-mod text;
-pub mod verify;
 
-pub use driftless_network::{bandwidth, blobs, control, directory, disk_use};
 #[doc(hidden)]
-pub use released::*;
+pub use api::released::*;
+pub use api::runtime::*;
+pub use api::{founding, succession};
+pub use driftless_network::{bandwidth, blobs, control, directory, disk_use};

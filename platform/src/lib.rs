@@ -1,11 +1,12 @@
 //! What the Driftless programs need from Linux, macOS and Windows. This crate is internal to them and has no stable API.
 //!
-//! `unix` and `windows` have the same items. `machine` uses libraries that cover all three systems.
+//! `unix` and `windows` have the same items. `machine` mostly uses libraries that cover all three systems.
 
 #![doc(hidden)]
 
 #[cfg(unix)]
 mod awake;
+mod battery;
 #[cfg_attr(unix, path = "crash/unix.rs")]
 #[cfg_attr(windows, path = "crash/windows.rs")]
 pub mod crash;

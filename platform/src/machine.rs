@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use starship_battery::{Manager, State};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// The bytes that this user may still write on the file system of `path`.
@@ -80,10 +79,7 @@ pub fn cpu_time() -> Duration {
 
 /// Whether the machine runs on its battery, if the system can tell. A machine without one never does.
 pub fn is_on_battery() -> Option<bool> {
-    let mut batteries = Manager::new().ok()?.batteries().ok()?;
-    batteries.try_fold(false, |any, battery| {
-        Some(any || matches!(battery.ok()?.state(), State::Discharging | State::Empty))
-    })
+    crate::battery::is_discharging()
 }
 
 /// The load since the previous measurement.

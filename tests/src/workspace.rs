@@ -110,9 +110,9 @@ fn members_depend_only_on_whom_they_may() {
             &["driftless-compute", "driftless", "tokio", "libp2p", "quinn", "wgpu", "sled", "rand", "rayon"],
         ),
         ("driftless-compute", &["driftless-protocol", "driftless", "tokio", "libp2p", "quinn", "sled"]),
-        ("driftless-network", &["driftless-compute", "driftless", "wgpu", "sled"]),
-        ("driftless-bootstrap", &["driftless-compute", "driftless", "wgpu", "sled"]),
-        ("driftless-sim", &["driftless", "tokio", "libp2p", "quinn", "sled"]),
+        ("driftless-network", &["driftless-compute", "driftless", "driftless-runtime", "wgpu", "sled"]),
+        ("driftless-bootstrap", &["driftless-compute", "driftless", "driftless-runtime", "wgpu", "sled"]),
+        ("driftless-sim", &["driftless", "driftless-runtime", "tokio", "libp2p", "quinn", "sled"]),
     ];
     for (member, names) in forbidden {
         let found = dependencies(members[member]);
@@ -263,43 +263,30 @@ fn no_part_of_a_session_is_given_the_whole() {
     }
 }
 
-/// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 17] = [
-    "text.rs",
-    "store",
-    "privacy",
-    "engine",
-    "session",
-    "offline.rs",
-    "verify",
-    "silos.rs",
-    "error.rs",
-    "files.rs",
-    "terminal",
-    "inference",
-    "best.rs",
-    "earlier.rs",
-    "creation",
-    "daemon",
-    "cli",
+/// The modules of the runtime and of the node, each from the bottom up.
+const LAYERS: [(&str, &[&str]); 2] = [
+    ("runtime", &["text.rs", "store", "privacy", "engine", "session", "offline"]),
+    ("node", &["error.rs", "terminal", "inference", "states", "creation", "daemon", "cli", "api"]),
 ];
 
 #[test]
-fn a_module_of_the_node_uses_only_those_below_it() {
-    let names = NODE_LAYERS.map(|layer| layer.trim_end_matches(".rs"));
-    for (file, _) in code_in("node", ".") {
-        let module = file.split('/').nth(1).unwrap();
-        let is_root = ["lib.rs", "main.rs", "released.rs", "founding.rs", "succession.rs"].contains(&module);
-        assert!(is_root || NODE_LAYERS.contains(&module), "add {module} to the node's layers");
-    }
-    // The error of a command can hold that of any module.
-    for (at, layer) in NODE_LAYERS.iter().enumerate().filter(|(_, layer)| **layer != "error.rs") {
-        for (file, code) in code_in("node", layer) {
-            // Hidden re-exports only keep the paths of earlier releases.
-            for path in code.replace("#[doc(hidden)]pub use crate::", "").split("crate::").skip(1) {
-                let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
-                assert!(!used.is_empty(), "{file}: import each of the crate's modules on a line of its own");
-                assert!(!names[at + 1..].contains(&used), "{file} uses crate::{used}");
+fn a_module_of_the_node_or_its_runtime_uses_only_those_below_it() {
+    for (member, layers) in LAYERS {
+        let names: Vec<_> = layers.iter().map(|layer| layer.trim_end_matches(".rs")).collect();
+        for (file, _) in code_in(member, ".") {
+            let module = file.split('/').nth(1).unwrap();
+            let is_root = ["lib.rs", "main.rs"].contains(&module);
+            assert!(is_root || layers.contains(&module), "add {module} to the layers of {member}");
+        }
+        // The error of a command can hold that of any module.
+        for (at, layer) in layers.iter().enumerate().filter(|(_, layer)| **layer != "error.rs") {
+            for (file, code) in code_in(member, layer) {
+                // Hidden re-exports only keep the paths of earlier releases.
+                for path in code.replace("#[doc(hidden)]pub use crate::", "").split("crate::").skip(1) {
+                    let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+                    assert!(!used.is_empty(), "{file}: import each module of the crate on a line of its own");
+                    assert!(!names[at + 1..].contains(&used), "{member}: {file} uses crate::{used}");
+                }
             }
         }
     }

@@ -15,13 +15,13 @@ use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
 use crate::daemon::limits::{Guard, bytes_of, memory_limit};
 use crate::daemon::settings::Config;
-use crate::engine::budget::{Budget, node_bytes};
-use crate::engine::total_memory;
 use crate::error::CommandError;
-use crate::session::driver::SHARD_CACHE;
-use crate::store::Folder;
-use crate::store::size::folder_size;
 use crate::terminal::output::{bytes, duration};
+use driftless_runtime::engine::budget::{Budget, node_bytes};
+use driftless_runtime::engine::total_memory;
+use driftless_runtime::session::driver::SHARD_CACHE;
+use driftless_runtime::store::Folder;
+use driftless_runtime::store::size::folder_size;
 use driftless_tables::preparation::sharding::is_sharded;
 
 const DAY: f64 = 86_400.0;

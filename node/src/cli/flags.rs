@@ -12,19 +12,19 @@ use driftless_compute::huggingface::Quantization;
 use driftless_protocol::agreed::manifest::{Gaps, Manifest};
 use driftless_protocol::basics::quantity::size;
 
-use crate::bandwidth::Rate;
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::source::texts::TextOptions;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
-use crate::engine::device::{Device, Share};
-use crate::engine::table::TableSettings;
-use crate::engine::thread::slow_down;
 use crate::error::{CommandError, no_privacy};
-use crate::privacy::stated::Stated;
-use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
-use crate::session::node::StunServer;
-use crate::store::{Folder, SessionFolder};
+use driftless_network::bandwidth::Rate;
+use driftless_runtime::engine::device::{Device, Share};
+use driftless_runtime::engine::table::TableSettings;
+use driftless_runtime::engine::thread::slow_down;
+use driftless_runtime::privacy::stated::Stated;
+use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
+use driftless_runtime::session::node::StunServer;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NodeFlags {

@@ -20,9 +20,9 @@ use std::time::Duration;
 use clap::Parser;
 use tracing_subscriber::EnvFilter;
 
-use crate::engine::{gpu_driver, memory};
 use crate::error::CommandError;
 use crate::terminal::{hints, signals};
+use driftless_runtime::engine::{gpu_driver, memory};
 use output::Output;
 use report::{Line, Report};
 use streams::{Log, Stdout};
@@ -125,7 +125,7 @@ async fn execute(line: CommandLine) -> ExitCode {
 /// Logs go to standard error: warnings, or more with `-v`.
 fn start_log(verbose: u8) {
     let filter = match verbose {
-        0 => "off,driftless=warn,driftless::engine::device=info",
+        0 => "off,driftless=warn,driftless_runtime::engine::device=info",
         1 => "warn,driftless=info",
         2 => "info,driftless=debug",
         _ => "debug,driftless=trace",

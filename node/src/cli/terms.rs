@@ -10,10 +10,10 @@ use serde::Serialize;
 use crate::daemon::saved;
 use crate::error::CommandError;
 use crate::error::no_privacy;
-use crate::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
-use crate::session::node::NodeError;
-use crate::store::SessionFolder;
 use crate::terminal::output::Output;
+use driftless_runtime::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
+use driftless_runtime::session::node::NodeError;
+use driftless_runtime::store::SessionFolder;
 
 /// An update from fewer rows than this gets a warning.
 const FEW_ROWS: u64 = 32;

@@ -29,9 +29,9 @@ use super::commands::{
 use super::{demo, overview};
 use crate::daemon::local_socket::Verb;
 use crate::daemon::settings;
-use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::gpu_driver;
 
 /// The place of the global flags in the help of a subcommand.
 const AFTER_OWN_FLAGS: usize = 900;

@@ -7,9 +7,7 @@ use std::path::PathBuf;
 
 use driftless_presets::defaults::combine_for;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Manifest, Pacing, Preset, SignedManifest,
-};
+use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Manifest, Pacing, Preset};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::{Model, ModelError};
@@ -17,9 +15,10 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::draft::Draft;
-use crate::engine::shape_of;
-use crate::session::node::SessionFiles;
 use driftless_protocol::agreed::manifest::Extensions;
+use driftless_runtime::engine::shape_of;
+pub use driftless_runtime::session::node::NewSession;
+use driftless_runtime::session::node::SessionFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
 pub use driftless_presets::TermsError;
@@ -51,15 +50,6 @@ pub struct SessionConfig {
     pub deadline: DeadlineBounds,
     /// Whether a slot waits for stragglers.
     pub pacing: Pacing,
-}
-
-/// A manifest, signed, with the files it names.
-#[derive(Debug, Clone)]
-pub struct NewSession {
-    /// The manifest.
-    pub manifest: SignedManifest,
-    /// The files to store as blobs.
-    pub files: SessionFiles,
 }
 
 /// 32 bytes of the operating system's randomness.
@@ -178,8 +168,8 @@ pub fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::parameters;
     use driftless_protocol::agreed::charter::Charter;
+    use driftless_runtime::engine::parameters;
     use std::path::Path;
 
     fn config(data: Vec<PathBuf>) -> SessionConfig {

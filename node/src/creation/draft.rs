@@ -14,8 +14,8 @@ use driftless_protocol::planner::Circumstances;
 use super::config::NewSession;
 use super::listing::list_file;
 use super::outlook::Outlook;
-use crate::engine::parameters;
-use crate::session::node::SessionFiles;
+use driftless_runtime::engine::parameters;
+use driftless_runtime::session::node::SessionFiles;
 
 /// A manifest that names its files. Once it has imported parameters, its model and its fragments are final.
 pub(super) struct Draft {

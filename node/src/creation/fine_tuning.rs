@@ -8,9 +8,9 @@ use driftless_protocol::agreed::manifest::{DataFile, Manifest};
 use crate::creation::config::{self, Overrides};
 use crate::creation::request::for_estimates;
 use crate::creation::tuning;
-use crate::engine::total_memory;
 use crate::error::CommandError;
 use crate::terminal::output::bytes;
+use driftless_runtime::engine::total_memory;
 
 /// The rank of `--lora` without a value.
 const RANK: u16 = 16;

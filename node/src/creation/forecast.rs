@@ -11,9 +11,9 @@ use super::config::{Overrides, deadline_for, preset_of};
 use super::fine_tuning::FineTuning;
 use super::request::{Request, for_estimates};
 use super::source::Source;
-use crate::engine::shape_of;
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes, duration};
+use driftless_runtime::engine::shape_of;
 
 /// Below this share of counted compute, `new` warns.
 const LOW_SHARE: f64 = 0.7;

@@ -7,7 +7,7 @@ use driftless_protocol::agreed::manifest::{Data, DataFile};
 use driftless_protocol::model::Model;
 
 use super::config::TermsError;
-use crate::engine::shape_of;
+use driftless_runtime::engine::shape_of;
 
 /// The data section for these text files or tables.
 pub fn list_data(

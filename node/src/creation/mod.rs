@@ -9,7 +9,7 @@
 //! | `fine_tuning`, `tuning`, `hub/` | a pretrained model's memory, hyperparameters and download |
 //! | `successor/` | a session that continues another |
 //! | `compatibility` | the release that members need |
-//! | `disclosure`, `private_texts` | who gets the dataset, and where a private one is kept |
+//! | `disclosure` | who gets the dataset |
 //!
 //! The default hyperparameters are in `driftless-presets`, because the simulator shares them.
 
@@ -23,7 +23,6 @@ pub(crate) mod forecast;
 pub(crate) mod hub;
 mod listing;
 pub(crate) mod outlook;
-pub(crate) mod private_texts;
 pub(crate) mod request;
 pub(crate) mod source;
 pub(crate) mod successor;

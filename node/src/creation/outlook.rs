@@ -1,8 +1,8 @@
 //! What to expect of a new session. `new` prints its worth, and stores the details for `driftless plan SESSION`.
 
-use crate::store::SessionFolder;
-use crate::store::notes::Note;
 use crate::terminal::output::{Output, is_verbose};
+use driftless_runtime::store::SessionFolder;
+use driftless_runtime::store::notes::Note;
 
 const DETAILS: Note<Vec<String>> = Note::named("plan.json");
 

@@ -20,8 +20,8 @@ use super::disclosure::restrict_readers;
 use super::outlook::Outlook;
 use super::source::{Source, model};
 use crate::error::CommandError;
-use crate::privacy::Budget;
 use crate::terminal::output::Output;
+use driftless_runtime::privacy::Budget;
 
 /// In an open session, a site's weight is capped at this multiple of the creator's row count.
 const MOST_TIMES: u64 = 10;

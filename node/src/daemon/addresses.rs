@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-use crate::control::both;
 use crate::daemon::settings::ConfigError;
-use crate::directory::PORT;
-use crate::session::node::{EVERYWHERE, Listen};
+use driftless_network::control::both;
+use driftless_network::directory::PORT;
+use driftless_runtime::session::node::{EVERYWHERE, Listen};
 
 pub(crate) fn listen_addresses(texts: &[String]) -> Result<Listen, ConfigError> {
     if texts.is_empty() {

@@ -10,11 +10,11 @@ use driftless_protocol::agreed::membership::ControlPage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::bandwidth::Caps;
 use crate::daemon::foreground::Opening;
 use crate::error::CommandError;
-use crate::session::node::{JoinProgress, Node, NodeError, Reading, outage_note};
 use crate::terminal::output::bytes;
+use driftless_network::bandwidth::Caps;
+use driftless_runtime::session::node::{JoinProgress, Node, NodeError, Reading, outage_note};
 
 /// What an invitation's peers say about their session.
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,7 +7,6 @@ use driftless_protocol::agreed::invitation::Invitation;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
-use crate::control::Proxy;
 use crate::daemon::download::{Inspection, download, inspect};
 use crate::daemon::foreground::{Foreground, Opening};
 use crate::daemon::local_socket::text_of;
@@ -15,11 +14,12 @@ use crate::daemon::local_socket::{Handover, Question, Verb, ask};
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::error::CommandError;
 use crate::error::no_privacy;
-use crate::privacy::Ledger;
-use crate::session::node::Reading;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::short;
+use driftless_network::control::Proxy;
+use driftless_runtime::privacy::Ledger;
+use driftless_runtime::session::node::Reading;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// How often the progress of another process's download is shown.
 const POLL: Duration = Duration::from_secs(1);

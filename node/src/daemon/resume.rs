@@ -4,20 +4,20 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::control::{ControlError, Proxy};
 use crate::daemon::foreground::Foreground;
 use crate::daemon::host::OtherNode;
 use crate::daemon::saved;
 use crate::daemon::settings::{Config, ProxySetting, Settings, SettingsWithProxy};
-use crate::engine::table::TableReader;
 use crate::error::CommandError;
-use crate::offline;
-use crate::privacy::Ledger;
-use crate::session::node::NodeError;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 use crate::terminal::signals::Signals;
+use driftless_network::control::{ControlError, Proxy};
+use driftless_runtime::engine::table::TableReader;
+use driftless_runtime::offline;
+use driftless_runtime::privacy::Ledger;
+use driftless_runtime::session::node::NodeError;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Interval between attempts to bind the listen address.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);

@@ -9,13 +9,13 @@ use driftless_protocol::agreed::manifest::Manifest;
 use crate::daemon::settings::{ConfigError, SettingsWithProxy};
 use crate::error::CommandError;
 use crate::error::no_privacy;
-use crate::files;
-use crate::privacy::log::Logbook;
-use crate::privacy::{self, Budget, Unit};
-use crate::session::node::SessionOptions;
-use crate::session::readers::is_follower_ticket;
-use crate::store::{Folder, SessionFolder, StoreError};
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::privacy::log::Logbook;
+use driftless_runtime::privacy::{self, Budget, Unit};
+use driftless_runtime::session::node::SessionOptions;
+use driftless_runtime::session::readers::is_follower_ticket;
+use driftless_runtime::store::{Folder, SessionFolder, StoreError};
 
 /// The invitation that the session was joined with.
 const INVITATION: &str = "invitation";

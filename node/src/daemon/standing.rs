@@ -6,7 +6,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::control::Control;
 
-use crate::session::driver::Roster;
+use driftless_runtime::session::driver::Roster;
 
 pub(crate) struct Standing {
     charter: Arc<Charter>,

@@ -10,12 +10,12 @@ use driftless_output::printable;
 
 use super::pieces::Pieces;
 use super::{evaluator, no_text, reader};
-use crate::engine::device::cores;
-use crate::engine::{shape_of, total_memory};
 use crate::error::CommandError;
-use crate::offline::Offline;
 use crate::terminal::output::Output;
 use crate::terminal::streams::Stdout;
+use driftless_runtime::engine::device::cores;
+use driftless_runtime::engine::{shape_of, total_memory};
+use driftless_runtime::offline::Offline;
 
 /// The most tokens that the model sees, unless it was trained on more. It bounds the KV cache.
 const WINDOW: usize = 8192;

@@ -6,10 +6,10 @@ mod pieces;
 use driftless_compute::{CpuEngine, EngineOptions, Optimizer, Shape, TrainedShape};
 use driftless_protocol::agreed::state::State;
 
-use crate::engine::device::cores;
-use crate::engine::{parameters, trained_shape_of};
 use crate::error::CommandError;
-use crate::offline::{self, Offline};
+use driftless_runtime::engine::device::cores;
+use driftless_runtime::engine::{parameters, trained_shape_of};
+use driftless_runtime::offline::{self, Offline};
 
 /// An engine that holds a state's outer parameters. The base model of LoRA adapters stays in its file.
 pub(crate) fn evaluator(
@@ -21,7 +21,7 @@ pub(crate) fn evaluator(
     let parameters = parameters::from_state(&offline.charter, state).map_err(offline::OfflineError::from)?;
     let trained = trained_shape_of(&offline.charter.manifest.model);
     let mut engine = reader(trained, &parameters, threads.unwrap_or_else(cores), batch)?;
-    if let Some(base) = crate::engine::map_base(offline.base().as_deref(), engine.shape())? {
+    if let Some(base) = driftless_runtime::engine::map_base(offline.base().as_deref(), engine.shape())? {
         engine.map_base(base.into());
     }
     Ok(engine)

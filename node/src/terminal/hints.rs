@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-pub(crate) use crate::text::quoted;
+pub(crate) use driftless_runtime::text::quoted;
 
 /// The commands that apply to this data folder. `invite` and a `reset` without a name are meant for the
 /// session's creator.

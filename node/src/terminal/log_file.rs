@@ -66,7 +66,7 @@ mod tests {
             (0..400).for_each(|_| log.write_all(format!("{run:999}\n").as_bytes()).unwrap());
         }
         assert_eq!(dir.path().read_dir().unwrap().count(), 3);
-        assert!((2_000_000..3_100_000).contains(&crate::store::size::folder_size(dir.path())));
+        assert!((2_000_000..3_100_000).contains(&driftless_runtime::store::size::folder_size(dir.path())));
         assert!(std::fs::read_to_string(path).unwrap().ends_with(" 19\n"));
     }
 }

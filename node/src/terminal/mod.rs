@@ -1,5 +1,6 @@
-//! What a user or a calling program sees: text, progress bars, `--json` events and the log, and what it answers.
+//! What a user or a calling program sees: text, progress bars, `--json` events, the log and files, and what it answers.
 
+pub(crate) mod files;
 pub(crate) mod hints;
 pub(crate) mod log_file;
 pub mod output;

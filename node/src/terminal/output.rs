@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::terminal::hints;
 use crate::terminal::report::Line;
 use crate::terminal::streams::{self, Stderr, Stdout};
-pub use crate::text::duration;
+pub use driftless_runtime::text::duration;
 
 /// Interval between progress lines when there is no terminal.
 pub(crate) const PLAIN_EVERY: Duration = Duration::from_secs(5);

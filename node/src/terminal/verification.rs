@@ -1,7 +1,7 @@
 //! Shows the progress of a folder's verification.
 
 use super::output::{Output, Progress, bytes};
-use crate::verify::Step;
+use driftless_runtime::offline::verify::Step;
 
 /// Runs a verification while showing its progress.
 pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(Step)) -> T) -> T {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use driftless_protocol::{Hash, PeerKey};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use libp2p::core::transport::ListenerId;
 use libp2p::gossipsub::TopicHash;
 use libp2p::identity::Keypair;
@@ -77,46 +78,50 @@ struct Task {
 }
 
 /// Builds the swarm, listens, and leaves the task running. Returns the peer's key.
-pub(crate) async fn spawn(
-    config: &ControlConfig,
-    keypair: &Keypair,
+///
+/// An `async fn` is compiled in every crate that awaits it, at that crate's level of optimization. A boxed future is compiled here.
+pub(crate) fn spawn<'a>(
+    config: &'a ControlConfig,
+    keypair: &'a Keypair,
     shared: Arc<Shared>,
     commands: mpsc::Receiver<Command>,
     events: mpsc::Sender<ControlEvent>,
-) -> Result<PeerKey, ControlError> {
-    let no_key = || ControlError::Setup { part: "identity", reason: "not an ed25519 key".into() };
-    let key = key_of(&keypair.public().to_peer_id()).ok_or_else(no_key)?;
-    let mut swarm = swarm::build(config, keypair, key, &shared)?;
-    config.external.iter().for_each(|address| swarm.add_external_address(address.clone()));
-    let relays = Relays::of(!config.external.is_empty());
-    if relays.public {
-        swarm.behaviour_mut().relay.offer();
-    }
-    let mut listeners = Vec::new();
-    for address in &config.listen {
-        listeners.push((listen(&mut swarm, address)?, address.clone()));
-    }
-    let mut task = Task {
-        swarm,
-        events,
-        waiting: VecDeque::new(),
-        book: Book::new(key, config.limits.duplicate_grace),
-        limiter: Limiter::new(config.limits.rates),
-        topics: BTreeMap::new(),
-        requests: Requests::default(),
-        dials: HashMap::new(),
-        instances: Instances::default(),
-        dialled_again: BTreeSet::new(),
-        relays,
-        external: config.external.clone(),
-        banned: BTreeMap::new(),
-        retry_direct: RETRY_DIRECT,
-        started: Instant::now(),
-        shared,
-    };
-    task.await_listeners(listeners).await?;
-    tokio::spawn(task.run(commands));
-    Ok(key)
+) -> BoxFuture<'a, Result<PeerKey, ControlError>> {
+    Box::pin(async move {
+        let no_key = || ControlError::Setup { part: "identity", reason: "not an ed25519 key".into() };
+        let key = key_of(&keypair.public().to_peer_id()).ok_or_else(no_key)?;
+        let mut swarm = swarm::build(config, keypair, key, &shared)?;
+        config.external.iter().for_each(|address| swarm.add_external_address(address.clone()));
+        let relays = Relays::of(!config.external.is_empty());
+        if relays.public {
+            swarm.behaviour_mut().relay.offer();
+        }
+        let mut listeners = Vec::new();
+        for address in &config.listen {
+            listeners.push((listen(&mut swarm, address)?, address.clone()));
+        }
+        let mut task = Task {
+            swarm,
+            events,
+            waiting: VecDeque::new(),
+            book: Book::new(key, config.limits.duplicate_grace),
+            limiter: Limiter::new(config.limits.rates),
+            topics: BTreeMap::new(),
+            requests: Requests::default(),
+            dials: HashMap::new(),
+            instances: Instances::default(),
+            dialled_again: BTreeSet::new(),
+            relays,
+            external: config.external.clone(),
+            banned: BTreeMap::new(),
+            retry_direct: RETRY_DIRECT,
+            started: Instant::now(),
+            shared,
+        };
+        task.await_listeners(listeners).await?;
+        tokio::spawn(task.run(commands));
+        Ok(key)
+    })
 }
 
 impl Task {

@@ -9,10 +9,10 @@ use super::join::read_invitation;
 use crate::daemon::reach::{self, Changes};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::session::node::Reply;
-use crate::store::Folder;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
+use driftless_runtime::session::node::Reply;
+use driftless_runtime::store::Folder;
 
 /// Connect to a joiner that cannot reach this node, with the reply that its `join` has printed.
 ///

@@ -11,18 +11,19 @@ use driftless_compute::huggingface::MappedModel;
 use driftless_compute::{AdamW, EngineOptions, Muon, Optimizer};
 use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::basics::time::Span;
+use driftless_runtime::session::blob_bench;
 use serde_json::json;
 
-use crate::bandwidth::Rate;
-use crate::blobs::bench;
 use crate::cli::flags::PretrainedFlags;
 use crate::creation::config::{self, Overrides};
 use crate::creation::hub::{Files, Hub};
 use crate::daemon::settings::threads;
-use crate::engine::check_size;
-use crate::engine::device::Device;
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
+use driftless_network::bandwidth::Rate;
+use driftless_network::blobs::bench;
+use driftless_runtime::engine::check_size;
+use driftless_runtime::engine::device::Device;
 
 #[doc(hidden)]
 pub use crate::cli::released::BenchArguments;
@@ -232,13 +233,13 @@ async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), Comm
     let mut server = tokio::process::Command::new(program);
     server.arg("__serve-blobs").arg(folder.path().join("server")).arg(size.to_string()).arg(rate_text(cap));
     output.note(&format!("transferring {} between two processes on loopback", bytes(size)));
-    bench::run(&measured, server, |report| output.result(&report, || text_of(&report))).await?;
+    blob_bench::run(&measured, server, &mut |report| output.result(&report, || text_of(&report))).await?;
     Ok(())
 }
 
 /// Runs the server process of `bench blobs`.
 pub(crate) async fn serve(options: &ServeBlobsArguments) -> Result<(), CommandError> {
-    Ok(bench::serve(&options.folder, options.size, options.cap).await?)
+    Ok(blob_bench::serve(&options.folder, options.size, options.cap).await?)
 }
 
 /// Formats a bandwidth so that it parses back exactly.

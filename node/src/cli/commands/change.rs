@@ -11,13 +11,13 @@ use serde_json::Value;
 use super::guests::resolve;
 use super::sessions::{SessionArgument, about, ask_running, show_warning};
 use crate::daemon::local_socket::Verb;
-use crate::earlier::Earlier;
 use crate::error::CommandError;
-use crate::offline::{self, Offline};
-use crate::store::Folder;
-use crate::store::notes::PENDING_CHANGES;
+use crate::states::earlier::{Earlier, rollback_target};
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::store::Folder;
+use driftless_runtime::store::notes::PENDING_CHANGES;
 
 /// Change a running session for all members. Only its owner can, who is the creator at first.
 ///
@@ -142,7 +142,7 @@ impl Options {
             wanted.find_map(|change| if let Change::LearningRate(rate) = change { Some(rate) } else { None });
         let (head, present_rate) =
             (latest.state.control.height, wanted_rate.unwrap_or(latest.state.control.rate_in_millionths()));
-        let earlier = latest.rollback_target(to, output)?;
+        let earlier = rollback_target(latest, to, output)?;
         let block = earlier.certified()?.ok_or_else(|| {
             CommandError::Failed("that state has no certified block here; choose a later one".into())
         })?;

@@ -7,8 +7,8 @@ use super::status::stored_objects;
 use crate::daemon::dashboard::write_page;
 use crate::daemon::local_socket::{AskError, Question, Verb, ask, text_of};
 use crate::error::CommandError;
-use crate::store::Folder;
 use crate::terminal::output::Output;
+use driftless_runtime::store::Folder;
 
 pub(crate) async fn run(dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::engine::gpu_driver;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::gpu_driver;
 
 /// Lists the GPUs, fastest kind first.
 pub(crate) fn run(output: Output) -> Result<(), CommandError> {

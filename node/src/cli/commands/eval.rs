@@ -12,19 +12,20 @@ use serde_json::json;
 use super::{EarlierFlags, StateArgument};
 use crate::cli::flags::{ColumnFlag, TableFileFlags};
 use crate::daemon::settings::threads;
-use crate::engine::data::data_in;
-use crate::engine::predictor::Predictor;
-use crate::engine::quality::Quality;
-use crate::engine::quality_page::{Judged, page_with};
-use crate::engine::table::{TableReader, TableSettings};
-use crate::engine::uncertainty::Uncertainty;
-use crate::engine::validator::{Measured, train_alone};
 use crate::error::CommandError;
-use crate::files;
 use crate::inference::evaluator;
-use crate::offline::{self, Offline};
-use crate::session::node::NodeError;
+use crate::states::earlier::state_at;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::data::data_in;
+use driftless_runtime::engine::predictor::Predictor;
+use driftless_runtime::engine::quality::Quality;
+use driftless_runtime::engine::quality_page::{Judged, page_with};
+use driftless_runtime::engine::table::{TableReader, TableSettings};
+use driftless_runtime::engine::uncertainty::Uncertainty;
+use driftless_runtime::engine::validator::{Measured, train_alone};
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::session::node::NodeError;
 use driftless_tables::preparation::{Dataset, Prepared};
 use driftless_tables::preparation::{Reads, load_tokenizer};
 
@@ -65,8 +66,11 @@ pub(crate) struct Options {
 /// Evaluates the state of a folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let columns = &options.columns.names[..];
-    let offline =
-        load_built_in(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
+    let offline = state_at(
+        load_built_in(dir, options.state.session.as_deref(), output)?,
+        options.earlier.choice(),
+        output,
+    )?;
     if options.table_files.settings() != TableSettings::default()
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {

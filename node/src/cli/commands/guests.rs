@@ -19,13 +19,13 @@ use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Verb, ask};
 use crate::daemon::reach::{self, Changes};
 use crate::error::CommandError;
-use crate::offline::{self, Offline};
-use crate::session::admissions::InvitationBook;
-use crate::session::node::InvitationOptions;
-use crate::session::readers::is_follower_ticket;
-use crate::store::Folder;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::session::admissions::InvitationBook;
+use driftless_runtime::session::node::InvitationOptions;
+use driftless_runtime::session::readers::is_follower_ticket;
+use driftless_runtime::store::Folder;
 
 #[doc(hidden)]
 pub use crate::cli::released::InviteArguments;

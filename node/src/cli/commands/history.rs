@@ -15,10 +15,10 @@ use serde::Serialize;
 use super::StateArgument;
 use crate::daemon::summary::Summary;
 use crate::error::CommandError;
-use crate::offline;
 use crate::terminal::output::Output;
 use crate::terminal::streams::Stdout;
-use crate::verify::{Followed, charter_of, follow};
+use driftless_runtime::offline;
+use driftless_runtime::offline::verify::{Followed, charter_of, follow};
 
 /// List the contributions counted in each block, with their authors, weights and sizes.
 #[derive(Debug, Clone, Args)]

@@ -9,8 +9,8 @@ use driftless_protocol::basics::identity::Signer;
 use serde_json::json;
 
 use crate::error::CommandError;
-use crate::store::Folder;
 use crate::terminal::output::Output;
+use driftless_runtime::store::Folder;
 
 /// Print this node's public key, or replace its key pair.
 #[derive(Debug, Clone, Args)]

@@ -12,10 +12,10 @@ use crate::creation::fine_tuning::check_loadable;
 use crate::creation::hub::{Files, Hub};
 use crate::creation::source::pretrained::Pretrained;
 use crate::error::CommandError;
-use crate::files;
-use crate::store::Folder;
+use crate::terminal::files;
 use crate::terminal::hints::{dir_flag, quoted};
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::store::Folder;
 
 /// Validate a Hugging Face model (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
 /// --from`.

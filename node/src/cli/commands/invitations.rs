@@ -9,9 +9,9 @@ use serde_json::json;
 use super::StateArgument;
 use super::eval::load;
 use crate::error::CommandError;
-use crate::session::admissions::{InvitationBook, Issued, open_invitations};
-use crate::store::Folder;
 use crate::terminal::output::Output;
+use driftless_runtime::session::admissions::{InvitationBook, Issued, open_invitations};
+use driftless_runtime::store::Folder;
 
 /// Lists them, oldest first.
 pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(), CommandError> {

@@ -17,14 +17,14 @@ use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::daemon::{reach, saved};
-use crate::engine::device::Device;
-use crate::engine::table::TableSettings;
-use crate::engine::{advice, gpu_driver};
 use crate::error::CommandError;
-use crate::session::node::{NodeError, Reply, private_addresses_note};
-use crate::store::size::folder_size;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
+use driftless_runtime::engine::device::Device;
+use driftless_runtime::engine::table::TableSettings;
+use driftless_runtime::engine::{advice, gpu_driver};
+use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
+use driftless_runtime::store::size::folder_size;
 
 #[doc(hidden)]
 pub use crate::cli::released::JoinArguments;
@@ -181,7 +181,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     has_own_table.then(|| options.table_files.settings().write(&own)).transpose()?;
     let is_private = manifest.manifest().data.is_private() && !manifest.manifest().model.is_external();
     if is_private && options.follow && options.data.is_empty() && !own.exists() {
-        driftless_platform::create_private_folder(own.path()).map_err(crate::files::failed(own.path()))?;
+        driftless_platform::create_private_folder(own.path())
+            .map_err(crate::terminal::files::failed(own.path()))?;
         own.keep_private_data(&[])?;
     }
     host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;

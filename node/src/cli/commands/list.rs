@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use crate::daemon::saved::has_left;
 use crate::error::CommandError;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::Output;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 #[derive(Serialize)]
 struct Listed {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::cli::Invocation;
 use crate::error::CommandError;
-use crate::files;
+use crate::terminal::files;
 use crate::terminal::output::Output;
 
 /// Print a shell completion script.

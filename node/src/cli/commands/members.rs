@@ -12,17 +12,17 @@ use serde::Serialize;
 use super::StateArgument;
 use crate::daemon::foreground::count;
 use crate::error::CommandError;
-use crate::files;
-use crate::offline::{self, Offline};
-use crate::privacy::log::Logbook;
-use crate::silos::{self, Silo};
-use crate::store::ChainReader;
-use crate::store::held_out::{self, Figures};
-use crate::store::notes::{CLIPPED, Clipped};
-use crate::store::validation::{self, Metrics, Reports};
+use crate::terminal::files;
 use crate::terminal::output::{Output, columns};
 use crate::terminal::report::{noise_parts, noise_text};
-use crate::verify;
+use driftless_runtime::offline::silos::{self, Silo};
+use driftless_runtime::offline::verify;
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::privacy::log::Logbook;
+use driftless_runtime::store::ChainReader;
+use driftless_runtime::store::held_out::{self, Figures};
+use driftless_runtime::store::notes::{CLIPPED, Clipped};
+use driftless_runtime::store::validation::{self, Metrics, Reports};
 
 #[doc(hidden)]
 pub use crate::cli::released::MembersArguments;

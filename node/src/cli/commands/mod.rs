@@ -39,7 +39,7 @@ pub mod verify;
 
 use clap::Args;
 
-use crate::earlier::Earlier;
+use crate::states::earlier::Earlier;
 
 /// Selects the session whose stored state a command reads.
 #[derive(Debug, Clone, Default, Args)]

@@ -12,11 +12,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::control::{Control, ControlConfig, ControlEvent, Proxy};
 use crate::daemon::addresses;
-use crate::directory::{self, DIRECTORY, Listed};
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
+use driftless_network::control::{Control, ControlConfig, ControlEvent, Proxy};
+use driftless_network::directory::{self, DIRECTORY, Listed};
 
 /// Timeout for connecting to the bootstrap node.
 const ANSWER: Duration = Duration::from_secs(15);
@@ -27,8 +27,9 @@ pub(crate) async fn run(host: &str, proxy: Option<Proxy>, output: Output) -> Res
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| CommandError::Failed(error.to_string()))?;
     let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback(seed) };
-    let (control, mut events) =
-        Control::start_behind(config, proxy.clone()).await.map_err(crate::session::node::NodeError::from)?;
+    let (control, mut events) = Control::start_behind(config, proxy.clone())
+        .await
+        .map_err(driftless_runtime::session::node::NodeError::from)?;
     addresses.into_iter().for_each(|address| control.dial(address, None));
     let listed = match timeout(ANSWER, connected(&mut events)).await {
         Ok(Some(peer)) => control.request(*DIRECTORY, peer, Vec::new()).await.ok(),

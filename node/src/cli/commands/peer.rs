@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, oneshot};
 use crate::cli::demo::{Addresses, Order};
 use crate::daemon::foreground::Foreground;
 use crate::daemon::settings::{self, session_options, threads};
-use crate::engine::device::{Compute, Device};
-use crate::engine::thread::slow_down;
 use crate::error::CommandError;
-use crate::files;
-use crate::session::node::{Node, SessionFiles, SessionOptions};
-use crate::store::{SessionFolder, StoreError};
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::device::{Compute, Device};
+use driftless_runtime::engine::thread::slow_down;
+use driftless_runtime::session::node::{Node, SessionFiles, SessionOptions};
+use driftless_runtime::store::{SessionFolder, StoreError};
 
 /// Time allowed for a graceful shutdown after the parent process has gone.
 const GRACE: Duration = Duration::from_secs(10);

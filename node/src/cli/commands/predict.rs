@@ -13,10 +13,11 @@ use super::EarlierFlags;
 use super::eval::{ROWS, load_built_in, predictor, reader_of};
 use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
-use crate::engine::predictor::Predictor;
 use crate::error::CommandError;
-use crate::files;
+use crate::states::earlier::state_at;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::predictor::Predictor;
 
 #[doc(hidden)]
 pub use crate::cli::released::PredictArguments;
@@ -51,7 +52,8 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 }
 
 fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load_built_in(dir, Some(&options.session), output)?.at(options.earlier.choice(), output)?;
+    let offline =
+        state_at(load_built_in(dir, Some(&options.session), output)?, options.earlier.choice(), output)?;
     let predictor = predictor(&offline, options.threads, output)?;
     let reader = reader_of(
         &offline,

@@ -9,12 +9,12 @@ use super::sessions::harm_of_leaving;
 use crate::daemon::dashboard;
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
-use crate::offline;
-use crate::privacy;
-use crate::store::size::folder_size;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, bytes};
 use crate::terminal::prompt;
+use driftless_runtime::offline;
+use driftless_runtime::privacy;
+use driftless_runtime::store::size::folder_size;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Delete a session with its model from this machine.
 ///

@@ -10,12 +10,12 @@ use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
 use crate::daemon::reach::{self, Changes, NextStep, RELAY_COMMAND, SUGGESTED_STUN, Verdict};
 use crate::error::CommandError;
-use crate::session::node::{Nat, NodeError, Reply, has_port};
-use crate::store::Folder;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
 use crate::terminal::report::short;
-use crate::text::quoted;
+use driftless_runtime::session::node::{Nat, NodeError, Reply, has_port};
+use driftless_runtime::store::Folder;
+use driftless_runtime::text::quoted;
 
 /// An inviter that can be reached has answered by then.
 const SILENCE: Duration = Duration::from_secs(8);

@@ -7,9 +7,9 @@ use clap::Args;
 use crate::cli::flags::NodeFlags;
 use crate::daemon;
 use crate::error::CommandError;
-use crate::offline;
-use crate::store::Folder;
 use crate::terminal::output::Output;
+use driftless_runtime::offline;
+use driftless_runtime::store::Folder;
 
 #[doc(hidden)]
 pub use crate::cli::released::RunArguments;

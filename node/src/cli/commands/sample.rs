@@ -12,6 +12,7 @@ use crate::error::CommandError;
 use crate::inference::generation::{
     Generated, TextSettings, Writer, encode, language_model, sampling, stream,
 };
+use crate::states::earlier::state_at;
 use crate::terminal::output::Output;
 
 #[doc(hidden)]
@@ -51,8 +52,11 @@ pub(crate) struct Options {
 
 /// Generates and prints text.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline =
-        load_built_in(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
+    let offline = state_at(
+        load_built_in(dir, options.state.session.as_deref(), output)?,
+        options.earlier.choice(),
+        output,
+    )?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
     let stops = if options.ignore_eos { Vec::new() } else { settings.stops() };

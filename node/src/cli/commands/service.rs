@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
-use crate::files;
+use crate::terminal::files;
 use crate::terminal::output::Output;
 
 /// Run the node in the background whenever you are logged in.

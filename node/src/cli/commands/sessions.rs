@@ -12,10 +12,10 @@ use crate::daemon::local_socket::{AskError, Question, Verb, ask};
 use crate::daemon::saved::{has_left, mark_left};
 use crate::daemon::standing::{Standing, needs_yes};
 use crate::error::CommandError;
-use crate::offline::{self, Offline};
-use crate::store::{Folder, FolderLock, SessionFolder};
 use crate::terminal::hints::with_dir;
 use crate::terminal::output::Output;
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::store::{Folder, FolderLock, SessionFolder};
 
 /// Selects a running session.
 #[derive(Debug, Clone, Default, Args)]

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::daemon::limits::{Guard, Limits, Sensors};
 use crate::daemon::local_socket::{AskError, Question, ask};
-use crate::engine::gpu_driver;
 use crate::error::CommandError;
-use crate::store::Folder;
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::engine::gpu_driver;
+use driftless_runtime::store::Folder;
 
 /// Set this machine's limits and your display name, or show them.
 ///

@@ -14,11 +14,11 @@ use crate::daemon::local_socket::{AskError, Verb, ask, text_of};
 use crate::daemon::saved::has_left;
 use crate::daemon::summary::{Finish, Summary, model_commands};
 use crate::error::CommandError;
-use crate::offline;
-use crate::session::wait::{Matter, Wait};
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::hints::with_dir;
 use crate::terminal::output::{Output, bytes, duration};
+use driftless_runtime::offline;
+use driftless_runtime::session::wait::{Matter, Wait};
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// The text names this many peers that are reached through a relay.
 const MAX_RELAYED: usize = 8;

@@ -8,9 +8,9 @@ use crate::daemon::host::OtherNode;
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Question, Verb, ask};
 use crate::error::CommandError;
-use crate::offline;
-use crate::store::Folder;
 use crate::terminal::output::Output;
+use driftless_runtime::offline;
+use driftless_runtime::store::Folder;
 
 const POLL: Duration = Duration::from_millis(50);
 /// A session first finishes its current step and saves a checkpoint.

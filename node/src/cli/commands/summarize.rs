@@ -14,12 +14,12 @@ use crate::cli::flags::TableFileFlags;
 use crate::creation::source::schema::{self, NOISY, ROWS_PER_SITE};
 use crate::creation::tables::{self, MOMENTS};
 use crate::error::{CommandError, no_privacy};
-use crate::files;
-use crate::privacy::stated::{SOME_BUDGET, Stated};
-use crate::privacy::summaries::{self, Written};
-use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
-use crate::store::Folder;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::privacy::stated::{SOME_BUDGET, Stated};
+use driftless_runtime::privacy::summaries::{self, Written};
+use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
+use driftless_runtime::store::Folder;
 
 const EXACT: &str = "\
 # A summary of one site's table, for `driftless schema`. It has the number of rows and the columns' names and types.

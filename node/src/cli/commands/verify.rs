@@ -9,11 +9,11 @@ use driftless_protocol::agreed::block::Height;
 use serde_json::json;
 
 use crate::error::CommandError;
-use crate::offline;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, bytes};
 use crate::terminal::verification::with_progress;
-use crate::verify::{FoundedOn, Verified, verify_with_changes};
+use driftless_runtime::offline;
+use driftless_runtime::offline::verify::{FoundedOn, Verified, verify_with_changes};
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
 ///

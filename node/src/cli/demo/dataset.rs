@@ -11,9 +11,9 @@ use super::Options;
 use super::setup::write;
 use crate::creation::source::schema;
 use crate::creation::tables::{self, Wanted};
-use crate::engine::shape_of;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::shape_of;
 
 /// The preset of the demo's model, and the schema if it trains on a table.
 pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Option<Schema>), CommandError> {

@@ -262,7 +262,7 @@ impl Processes {
 /// A peer's address number `turn`, with its key.
 fn named(peer: &Addresses, turn: usize) -> Option<String> {
     let address: libp2p::Multiaddr = peer.addresses.get(turn)?.parse().ok()?;
-    Some(address.with_p2p(crate::control::peer_of(&peer.key)?).ok()?.to_string())
+    Some(address.with_p2p(driftless_network::control::peer_of(&peer.key)?).ok()?.to_string())
 }
 
 async fn sleep_until(deadline: Option<tokio::time::Instant>) {

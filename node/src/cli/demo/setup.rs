@@ -17,13 +17,13 @@ use crate::creation::config::{self};
 use crate::creation::request::{Created, Creator, Request, Sites, Voters};
 use crate::creation::source::Source;
 use crate::creation::source::preset::FixedPreset;
-use crate::engine::device::Device;
-use crate::engine::shape_of;
 use crate::error::CommandError;
-use crate::files;
-use crate::store::Folder;
+use crate::terminal::files;
 use crate::terminal::hints::quoted;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::device::Device;
+use driftless_runtime::engine::shape_of;
+use driftless_runtime::store::Folder;
 use driftless_tables::preparation::{Reads, plain};
 
 /// What a demo runs.

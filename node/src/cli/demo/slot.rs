@@ -18,14 +18,14 @@ use super::setup::{self, Plan};
 use super::table::Table;
 use super::totals::{Peer, Totals};
 use super::{Workspace, summary};
-use crate::blobs::bench::median;
 use crate::cli::commands::bench::BenchSlotArguments;
 use crate::creation::source::preset::FixedPreset;
-use crate::disk_use::DiskUse;
-use crate::engine::device::Device;
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
 use crate::terminal::signals::Signals;
+use driftless_network::blobs::bench::median;
+use driftless_network::disk_use::DiskUse;
+use driftless_runtime::engine::device::Device;
 
 /// Slots before the first measured one.
 const WARM_UP: u32 = 3;

@@ -7,8 +7,8 @@ use driftless_protocol::{Hash, PeerKey};
 use serde::Serialize;
 
 use super::totals::{Peer, Totals};
-use crate::silos::{self, Silo};
 use crate::terminal::output::{bytes, columns, duration};
+use driftless_runtime::offline::silos::{self, Silo};
 
 /// The last object of `demo --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -8,15 +8,15 @@ use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
 use super::{Frozen, NetworkArguments, PrivacyArguments, convert};
-use crate::bandwidth::Rate;
 use crate::cli::commands::new::{self, PacingName};
 use crate::cli::commands::plan::{self, latency};
 use crate::cli::demo;
 use crate::cli::flags::GapsName;
 use crate::daemon::settings::threads;
-use crate::engine::device::Device;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_network::bandwidth::Rate;
+use driftless_runtime::engine::device::Device;
 
 /// Create a session.
 #[derive(Debug, Clone, Args)]

@@ -15,7 +15,7 @@ use crate::cli::commands::identity::key;
 use crate::cli::commands::sessions::{self, SessionArgument};
 use crate::cli::commands::{StateArgument, eval, join, members, predict, run, sample};
 use crate::daemon::settings::threads;
-use crate::engine::device::Device;
+use driftless_runtime::engine::device::Device;
 
 /// Join a session with an invitation and start training.
 #[derive(Debug, Clone, Args)]

@@ -4,11 +4,11 @@ use clap::Args;
 use driftless_protocol::basics::quantity::size;
 
 use super::{Frozen, convert};
-use crate::bandwidth::Rate;
 use crate::cli::flags::{NodeFlags, PrivacyFlags};
 use crate::daemon::settings::{ConfigError, Settings, threads};
-use crate::engine::device::{Device, Share};
-use crate::privacy;
+use driftless_network::bandwidth::Rate;
+use driftless_runtime::engine::device::{Device, Share};
+use driftless_runtime::privacy;
 
 /// Network and compute options of a node.
 #[derive(Debug, Clone, Default, Args)]

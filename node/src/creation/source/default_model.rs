@@ -7,13 +7,13 @@ use driftless_protocol::agreed::manifest::{Bins, Kind, Scale, Schema};
 use driftless_protocol::model::Model;
 
 use crate::creation::tables::Wanted;
-use crate::engine::quality::Quality;
-use crate::engine::table::TableReader;
-use crate::engine::validator::{Measured, train_alone};
 use crate::error::CommandError;
-use crate::privacy::{Budget, Unit};
-use crate::session::node::NodeError;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::quality::Quality;
+use driftless_runtime::engine::table::TableReader;
+use driftless_runtime::engine::validator::{Measured, train_alone};
+use driftless_runtime::privacy::{Budget, Unit};
+use driftless_runtime::session::node::NodeError;
 
 /// The MLP is the default from so many training rows at all sites, for classes and for a numeric label, ...
 const MANY_ROWS: [u64; 2] = [2500, 9000];

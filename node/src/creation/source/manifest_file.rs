@@ -20,9 +20,9 @@ use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::tables::{self, Wanted};
 use crate::error::CommandError;
-use crate::files;
-use crate::privacy::Budget;
-use crate::session::node::SessionFiles;
+use crate::terminal::files;
+use driftless_runtime::privacy::Budget;
+use driftless_runtime::session::node::SessionFiles;
 
 /// The fields that a file may leave out.
 const OPTIONAL: [&str; 6] = ["name", "rules", "seed", "data", "committee", "admission"];

@@ -14,8 +14,8 @@ use crate::creation::outlook::Outlook;
 use crate::creation::request::{Creator, Request};
 use crate::creation::{forecast, step_size, tuning};
 use crate::error::CommandError;
-use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
+use driftless_runtime::session::node::SessionFiles;
 
 /// A session without an end does most of its training after its schedule, at this share of the peak learning rate.
 pub(super) const LASTING_RATE: f32 = 0.25;

@@ -16,12 +16,12 @@ use super::texts::TextOptions;
 use crate::creation::request::{Created, Creator, Request, Voters};
 use crate::creation::successor::SuccessionError;
 use crate::creation::{hub, successor};
-use crate::earlier::Earlier;
 use crate::error::CommandError;
-use crate::offline;
-use crate::store::SessionFolder;
+use crate::states::earlier::{Earlier, state_at};
 use crate::terminal::output::Output;
 use crate::terminal::verification::with_progress;
+use driftless_runtime::offline;
+use driftless_runtime::store::SessionFolder;
 
 /// The session to continue, and what the creator says about it.
 pub(crate) struct Parent {
@@ -103,7 +103,7 @@ impl Parent {
                 parent.missing
             ));
         }
-        let parent = parent.at(self.earlier, output)?;
+        let parent = state_at(parent, self.earlier, output)?;
         if self.manifest.admission == Admission::Open && !request.is_open {
             output
                 .note("note: unlike its parent, this session needs an invitation; --open lets anybody join");

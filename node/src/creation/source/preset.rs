@@ -10,7 +10,7 @@ use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::tables;
 use crate::error::CommandError;
-use crate::session::node::SessionFiles;
+use driftless_runtime::session::node::SessionFiles;
 
 #[derive(Debug, Clone)]
 pub(crate) struct FixedPreset {

@@ -17,10 +17,10 @@ use crate::creation::hub::{Files, Hub};
 use crate::creation::listing::list_file;
 use crate::creation::request::{Creator, Request};
 use crate::creation::tuning;
-use crate::engine::total_memory;
 use crate::error::CommandError;
-use crate::session::node::SessionFiles;
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::engine::total_memory;
+use driftless_runtime::session::node::SessionFiles;
 
 const COPIES: &str = "model-files.json";
 

@@ -6,8 +6,8 @@ use driftless_protocol::method::codec::Codec;
 use super::pretrained::Pretrained;
 use crate::creation::request::Request;
 use crate::error::CommandError;
-use crate::privacy::{Budget, Unit};
 use crate::terminal::hints::{dir_flag, quoted};
+use driftless_runtime::privacy::{Budget, Unit};
 
 /// Adds the commands that create and join the same session, if the error is about the model's architecture.
 pub(super) fn instead(

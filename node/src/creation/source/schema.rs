@@ -11,11 +11,11 @@ use driftless_tables::{
 use serde::de::DeserializeOwned;
 
 use crate::creation::tables::{self, MOMENTS, Wanted};
-use crate::engine::table::TableSettings;
 use crate::error::{CommandError, no_privacy};
-use crate::files;
-use crate::privacy::{Budget, Unit, statistics};
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::table::TableSettings;
+use driftless_runtime::privacy::{Budget, Unit, statistics};
 
 /// How a table's columns are read.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -13,8 +13,8 @@ use crate::creation::config::{Overrides, SessionConfig};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::error::CommandError;
-use crate::files;
-use crate::session::node::SessionFiles;
+use crate::terminal::files;
+use driftless_runtime::session::node::SessionFiles;
 
 /// A script's model and dataset.
 pub(crate) struct Script {

@@ -13,11 +13,11 @@ use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::step_size;
 use crate::creation::tables::{self, Privacy, TableRequest, Wanted};
-use crate::engine::table::{TableReader, record_delta};
 use crate::error::CommandError;
-use crate::privacy::{Budget, Unit};
-use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::table::{TableReader, record_delta};
+use driftless_runtime::privacy::{Budget, Unit};
+use driftless_runtime::session::node::SessionFiles;
 
 /// A model whose sizes follow from a table.
 pub(crate) struct TableModel {

@@ -26,10 +26,10 @@ use driftless_protocol::model::Model;
 use crate::creation::config::{
     NewSession, Overrides, TermsError, clip_for, list_file, random_seed, refuse_open_median, rules_for,
 };
-use crate::offline::{Offline, OfflineError};
-use crate::session::node::SessionFiles;
-use crate::store::{self, SessionFolder};
-use crate::verify::{Problem, Step, charter_of, credit, verify};
+use driftless_runtime::offline::verify::{Problem, Step, charter_of, credit, verify};
+use driftless_runtime::offline::{Offline, OfflineError};
+use driftless_runtime::session::node::SessionFiles;
+use driftless_runtime::store::{self, SessionFolder};
 
 /// The creator's options for a session that continues from another.
 #[derive(Debug, Clone)]

@@ -5,14 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use driftless_protocol::agreed::membership::ControlPage;
-use driftless_protocol::agreed::state::PAGE_BYTES;
 use driftless_protocol::method::MethodName;
 
 use super::*;
-use crate::session::node::genesis_state;
-use crate::store::{Folder, Options, SessionStore, plain};
-use crate::verify::FoundedOn;
-use crate::verify::tests::Run;
+use driftless_runtime::offline::fixture::Run;
+use driftless_runtime::offline::verify::FoundedOn;
+use driftless_runtime::session::node::genesis_state;
+use driftless_runtime::store::{Folder, Options, SessionStore};
 
 /// Options with only a name and a dataset.
 fn options() -> SuccessionOptions {
@@ -76,7 +75,7 @@ fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_is_reset() {
     let charter = Charter::new(manifest.clone()).unwrap();
     let read = |root: &Hash| {
         let path = folder.blobs().join(root.to_string());
-        plain::read(&path, PAGE_BYTES as u64).map_err(|error| error.to_string())
+        fs::read(path).map_err(|error| error.to_string())
     };
     let genesis = genesis_state(&charter, read).unwrap();
     assert_eq!(genesis.digest(), manifest.genesis);

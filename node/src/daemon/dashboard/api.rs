@@ -17,8 +17,8 @@ use crate::daemon::limits::Limits;
 use crate::daemon::local_socket::{Question, Request, Verb};
 use crate::error::CommandError;
 use crate::inference::generation::write_text;
-use crate::offline::{self, Offline};
-use crate::store::Folder;
+use driftless_runtime::offline::{self, Offline};
+use driftless_runtime::store::Folder;
 
 /// The most tokens that the model writes at a time.
 const WRITTEN_TOKENS: usize = 200;

@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use crate::daemon::local_socket::Request;
 use crate::error::CommandError;
-use crate::store::Folder;
+use driftless_runtime::store::Folder;
 use farewell::Farewell;
 
 pub(crate) use stored::{PAGE, write_page};

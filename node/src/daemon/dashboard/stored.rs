@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::FILES;
-use crate::store::{Folder, StoreError};
 use crate::terminal::hints::with_dir;
+use driftless_runtime::store::{Folder, StoreError};
 
 /// The page's name in the data folder.
 pub(crate) const PAGE: &str = "dashboard.html";

@@ -9,10 +9,10 @@ use super::hosted::Running;
 use super::{Foreground, Opening, changing, resetting};
 use crate::daemon::local_socket::{Question, Request, Verb};
 use crate::daemon::standing::{Standing, needs_yes};
-use crate::offline;
-use crate::session::node::InvitationOptions;
-use crate::store::Pause;
 use crate::terminal::report::short;
+use driftless_runtime::offline;
+use driftless_runtime::session::node::InvitationOptions;
+use driftless_runtime::store::Pause;
 
 pub(super) type Answer = Result<Vec<Value>, String>;
 

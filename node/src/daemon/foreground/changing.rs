@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::asked::Answer;
 use crate::daemon::local_socket::{Question, Verb};
-use crate::session::driver::{OwnerRequest, Roster};
-use crate::session::node::SessionControl;
 use crate::terminal::report::short;
+use driftless_runtime::session::driver::{OwnerRequest, Roster};
+use driftless_runtime::session::node::SessionControl;
 
 /// How long the answer waits for the blocks.
 const WAIT: Duration = Duration::from_secs(20);

@@ -9,11 +9,11 @@ use driftless_protocol::{Hash, PeerKey};
 use super::Foreground;
 use super::hosted::Hosted;
 use super::shown::state;
-use crate::session::wait::Matter;
-use crate::store::validation::scores;
 use crate::terminal::log_file;
 use crate::terminal::output::{PLAIN_EVERY, bytes, duration, is_verbose};
 use crate::terminal::report::{Line, Report};
+use driftless_runtime::session::wait::Matter;
+use driftless_runtime::store::validation::scores;
 
 const COLUMNS: usize = 80;
 const BAR: usize = 20;

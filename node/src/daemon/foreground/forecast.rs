@@ -8,9 +8,9 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{Role, ShortenedPeriod, plan};
 
 use crate::creation::outlook::keep_details;
-use crate::store::Folder;
 use crate::terminal::output::{Output, bytes};
-use crate::text::duration;
+use driftless_runtime::store::Folder;
+use driftless_runtime::text::duration;
 
 /// What can be said about a new session once its speed is known.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use crate::daemon::download::{download, inspect};
 use crate::daemon::local_socket::{Handover, Request, Verb};
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
-use crate::offline;
-use crate::session::node::{Node, Reading};
 use crate::terminal::report::short;
+use driftless_runtime::offline;
+use driftless_runtime::session::node::{Node, Reading};
 
 impl Foreground {
     /// Starts an `inspect` or `fetch`, which answers when it is done.

@@ -10,18 +10,18 @@ use tokio::sync::watch;
 use super::recording::Recording;
 use super::shown::{Waits, state_label};
 use super::trend::{TREND, Trend};
-use crate::bandwidth::Caps;
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
 use crate::daemon::settings::SettingsWithProxy;
 use crate::daemon::summary::{History, Summary};
-use crate::engine::{budget, memory, preparation};
 use crate::error::CommandError;
-use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
-use crate::session::wait::{Matter, Wait};
-use crate::store::{Pause, SessionFolder};
 use crate::terminal::report::{Line, ending_word, short};
 use crate::terminal::tensorboard::EventFile;
+use driftless_network::bandwidth::Caps;
+use driftless_runtime::engine::{budget, memory, preparation};
+use driftless_runtime::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
+use driftless_runtime::session::wait::{Matter, Wait};
+use driftless_runtime::store::{Pause, SessionFolder};
 
 /// After this long, a paused session is restarted without its engine.
 const LONG_PAUSE: Duration = Duration::from_secs(300);

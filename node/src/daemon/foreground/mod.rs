@@ -38,19 +38,19 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use crate::control::Proxy;
 use crate::daemon::dashboard::Dashboard;
 use crate::daemon::limits::{Guard, Limits, Readings, Sensors};
 use crate::daemon::local_socket::{Request, Server};
 use crate::daemon::saved::mark_left;
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use crate::session::node::{Node, NodeError, SessionHandle, SessionStatus};
 use crate::terminal::log_file;
 use crate::terminal::output::{Output, Progress, is_verbose};
 use crate::terminal::report::{Line, Report, ending_word};
 use crate::terminal::signals::Signals;
 use display::Repeats;
+use driftless_network::control::Proxy;
+use driftless_runtime::session::node::{Node, NodeError, SessionHandle, SessionStatus};
 use hosted::Hosted;
 
 pub(crate) use display::count;

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::Foreground;
-use crate::engine::preparation;
 use crate::error::CommandError;
-use crate::session::node::outage_note;
 use crate::terminal::output::{Progress, bytes, duration};
 use crate::terminal::report::{Line, Report, short};
+use driftless_runtime::engine::preparation;
+use driftless_runtime::session::node::outage_note;
 
 /// The progress of a session that is not running yet.
 #[derive(Debug, Clone)]

@@ -9,12 +9,12 @@ use super::Foreground;
 use super::hosted::Hosted;
 use super::trend::TREND;
 use crate::daemon::standing::Standing;
-use crate::engine::gpu_driver;
-use crate::privacy::OwnNoise;
-use crate::session::left_out::LeftOut;
-use crate::session::wait::dependence;
-use crate::store::states;
 use crate::terminal::hints::with_dir;
+use driftless_runtime::engine::gpu_driver;
+use driftless_runtime::privacy::OwnNoise;
+use driftless_runtime::session::left_out::LeftOut;
+use driftless_runtime::session::wait::dependence;
+use driftless_runtime::store::states;
 
 impl Hosted {
     /// The tokens that a peer has contributed, and their fraction of all.

@@ -9,8 +9,8 @@ use crate::daemon::local_socket::Request;
 use crate::daemon::reach::{self, Changes, Verdict};
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
-use crate::session::node::RouterAnswer;
 use crate::terminal::report::short;
+use driftless_runtime::session::node::RouterAnswer;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reaching {

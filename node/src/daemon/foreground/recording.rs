@@ -6,10 +6,10 @@ use driftless_protocol::PeerKey;
 
 use super::hosted::Hosted;
 use crate::daemon::summary::{Finish, Sample, Validation, model_commands};
-use crate::session::node::{Node, SessionStatus};
-use crate::session::wait::Matter;
-use crate::store::validation::Metrics;
 use crate::terminal::report::{Line, Report};
+use driftless_runtime::session::node::{Node, SessionStatus};
+use driftless_runtime::session::wait::Matter;
+use driftless_runtime::store::validation::Metrics;
 
 /// The least time between two writes of a summary while its session trains.
 const STORE_EVERY: Duration = Duration::from_secs(30);

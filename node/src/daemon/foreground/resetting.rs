@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use driftless_protocol::PeerKey;
 use tokio::sync::oneshot;
 
-use crate::session::driver::{OwnerRequest, Roster};
-use crate::session::node::SessionControl;
+use driftless_runtime::session::driver::{OwnerRequest, Roster};
+use driftless_runtime::session::node::SessionControl;
 
 /// How long a peer may take to look for later blocks, and how long the new voters may take after that.
 const WAIT: Duration = Duration::from_secs(60);

@@ -2,9 +2,9 @@
 
 use driftless_protocol::session::event::Waiting;
 
-use crate::session::node::SessionStatus;
-use crate::session::wait::{Matter, Wait};
 use crate::terminal::report::{ending_word, reason};
+use driftless_runtime::session::node::SessionStatus;
+use driftless_runtime::session::wait::{Matter, Wait};
 
 /// Filters waits for the terminal. Training waits briefly in every slot, so only waits that last long or need
 /// action are reported, together with their end.

@@ -16,14 +16,14 @@ use crate::daemon::limits::{Limits, Readings, Sensors};
 use crate::daemon::saved;
 use crate::daemon::saved::with_invitation;
 use crate::daemon::settings::{SettingsWithProxy, session_options};
-use crate::engine::budget::{limit_memory, need_of};
-use crate::engine::throttle::limit_cores;
 use crate::error::CommandError;
-use crate::session::node::{SessionOptions, SessionStatus};
-use crate::store::{self, SessionFolder};
 use crate::terminal::report::{Line, Report};
 use crate::terminal::tensorboard::EventFile;
-use crate::verify;
+use driftless_runtime::engine::budget::{limit_memory, need_of};
+use driftless_runtime::engine::throttle::limit_cores;
+use driftless_runtime::offline::verify;
+use driftless_runtime::session::node::{SessionOptions, SessionStatus};
+use driftless_runtime::store::{self, SessionFolder};
 
 /// The interval between two readings of the machine's state.
 const READ_EVERY: Duration = Duration::from_secs(2);

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::privacy::OwnNoise;
-use crate::store::notes::Note;
-use crate::store::validation::{SPIKE_REMEDY, is_spike};
+use driftless_runtime::privacy::OwnNoise;
+use driftless_runtime::store::notes::Note;
+use driftless_runtime::store::validation::{SPIKE_REMEDY, is_spike};
 
 pub(super) const TREND: Note<Trend> = Note::named("validation-trend.json");
 

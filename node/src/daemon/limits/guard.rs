@@ -9,8 +9,8 @@ use super::usage::Usage;
 use super::{Limits, Readings, bytes_of};
 use crate::daemon::settings::cores;
 use crate::error::CommandError;
-use crate::store::{Folder, Pause, StoreError};
 use crate::terminal::output::bytes;
+use driftless_runtime::store::{Folder, Pause, StoreError};
 
 /// The machine is busy if other programs use more cores than this in two readings in a row, ...
 const BUSY_CORES: f64 = 0.5;

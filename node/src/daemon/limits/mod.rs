@@ -15,12 +15,12 @@ use std::path::Path;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::bandwidth::Rate;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, Settings, read_toml};
-use crate::engine::device::Share;
 use crate::error::CommandError;
-use crate::store::Folder;
+use driftless_network::bandwidth::Rate;
+use driftless_runtime::engine::device::Share;
+use driftless_runtime::store::Folder;
 use values::{Hours, Name, Size, Typed};
 
 pub(crate) use guard::{Demand, Guard, Hold};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use driftless_platform::machine::{self, Load, LoadMeter};
 
 use super::{Limits, bytes_of};
-use crate::store::size::folder_size;
+use driftless_runtime::store::size::folder_size;
 
 /// How often the data folder is measured. It may have thousands of files.
 const DISK_EVERY: Duration = Duration::from_secs(20);

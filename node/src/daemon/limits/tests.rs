@@ -7,7 +7,7 @@ use driftless_platform::machine::Load;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::Pause;
+use driftless_runtime::store::Pause;
 
 fn at(time: &str) -> NaiveDateTime {
     NaiveDateTime::parse_from_str(time, "%Y-%m-%d %H:%M").unwrap()

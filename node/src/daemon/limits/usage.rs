@@ -9,7 +9,7 @@ use chrono::{Datelike, NaiveDate};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CommandError;
-use crate::store::{Folder, StoreError};
+use driftless_runtime::store::{Folder, StoreError};
 
 const FILE: &str = "usage.json";
 /// The file is ahead by this fraction of a limit, ...

@@ -8,7 +8,7 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::session::credit::DisplayName;
 use serde::{Deserialize, Serialize};
 
-use crate::bandwidth::{Rate, RateError};
+use driftless_network::bandwidth::{Rate, RateError};
 
 /// A value with its text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,8 +21,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::daemon::limits::Limits;
-use crate::session::node::InvitationOptions;
-use crate::store::Folder;
+use driftless_runtime::session::node::InvitationOptions;
+use driftless_runtime::store::Folder;
 
 pub use server::Server;
 

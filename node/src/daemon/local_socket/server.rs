@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{Question, Request, VERSION, Verb};
-use crate::store::{Folder, StoreError};
+use driftless_runtime::store::{Folder, StoreError};
 
 /// Maximum length of a request.
 const MAX_REQUEST: u64 = 1 << 20;

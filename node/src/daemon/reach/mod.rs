@@ -14,8 +14,8 @@ use crate::daemon::local_socket::{self, Question, Verb};
 use crate::daemon::saved;
 use crate::daemon::settings::{Config, SettingsWithProxy};
 use crate::error::CommandError;
-use crate::session::node::{StunServer, When};
-use crate::store::{Folder, SessionFolder, StoreError};
+use driftless_runtime::session::node::{StunServer, When};
+use driftless_runtime::store::{Folder, SessionFolder, StoreError};
 
 pub(crate) use next_step::NextStep;
 pub(crate) use verdict::Verdict;

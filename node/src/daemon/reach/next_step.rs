@@ -2,8 +2,8 @@
 
 use libp2p::Multiaddr;
 
-use crate::control::{ip_of, is_relayed};
-use crate::session::node::{Exposure, Nat, Reach, has_port};
+use driftless_network::control::{ip_of, is_relayed};
+use driftless_runtime::session::node::{Exposure, Nat, Reach, has_port};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextStep {

@@ -1,6 +1,6 @@
 use super::NextStep::{InvitersAddress, OwnAddress, Relay, Reply};
 use super::{NextStep, Verdict};
-use crate::session::node::{Exposure, Nat, RouterAnswer};
+use driftless_runtime::session::node::{Exposure, Nat, RouterAnswer};
 
 /// A home with UPnP, one that knows nothing, one whose NAT keeps ports, one whose NAT changes them, and that with IPv6.
 fn homes() -> [Exposure; 5] {

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{RELAY_COMMAND, SUGGESTED_STUN};
 use crate::daemon::settings::Config;
-use crate::session::node::{Exposure, Nat, Reach, RouterAnswer, When, target_of};
-use crate::store::Folder;
 use crate::terminal::hints::dir_flag;
 use crate::terminal::output::Output;
+use driftless_runtime::session::node::{Exposure, Nat, Reach, RouterAnswer, When, target_of};
+use driftless_runtime::store::Folder;
 
 /// What decides who can reach a node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -19,13 +19,13 @@ use driftless_protocol::session::WRITES_PER_DAY;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
 
-use crate::bandwidth::{Caps, Rate};
 use crate::daemon::addresses::{addresses, listen_addresses, seed_address};
-use crate::engine::device::{Compute, Device, Share};
-use crate::engine::gpu_driver::{self, DriverError};
-use crate::session::node::{Listen, NodeOptions, SessionOptions};
+use driftless_network::bandwidth::{Caps, Rate};
+use driftless_runtime::engine::device::{Compute, Device, Share};
+use driftless_runtime::engine::gpu_driver::{self, DriverError};
+use driftless_runtime::session::node::{Listen, NodeOptions, SessionOptions};
 
-pub use crate::engine::device::cores;
+pub use driftless_runtime::engine::device::cores;
 pub(crate) use proxy::{ProxySetting, SettingsWithProxy};
 
 const CONFIG_FILE: &str = "config.toml";

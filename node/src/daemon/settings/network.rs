@@ -6,8 +6,8 @@ use std::path::Path;
 use super::{ConfigError, Settings, SettingsWithProxy};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::Output;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 const FILE: &str = "network.toml";
 /// The value of `--listen` that restores the default.
@@ -118,7 +118,7 @@ mod tests {
     use driftless_protocol::Hash;
 
     use super::*;
-    use crate::session::node::EVERYWHERE;
+    use driftless_runtime::session::node::EVERYWHERE;
 
     const ALL: &str = "listen = ['4001']\nadvertise = ['192.0.2.1:4001']\nbootstrap = ['192.0.2.2']\nupnp = false\n\
                        proxy = 'http://ann:secret@proxy:3128'\nstun = '192.0.2.3'\n";

@@ -8,10 +8,10 @@ use toml::de::{DeTable, Deserializer};
 
 use super::network::NONE;
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
-use crate::control::{InvalidProxy, Proxy};
 use crate::creation::hub::Hub;
 use crate::daemon::limits::Limits;
 use crate::terminal::output::Output;
+use driftless_network::control::{InvalidProxy, Proxy};
 
 /// Everything that a settings file holds. [`Settings`] and [`Config`] are public, so their fields are fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -1,8 +1,8 @@
 //! Tests of storing settings and of their precedence.
 
 use super::{Settings, resolve};
-use crate::bandwidth::Rate;
 use crate::cli::settings::{NetworkArguments, typed};
+use driftless_network::bandwidth::Rate;
 
 #[test]
 fn stored_settings_are_read_back_and_arguments_override_them() {

@@ -5,10 +5,10 @@ use std::path::Path;
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_protocol::agreed::manifest::Manifest;
 
-use crate::offline;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::hints::{dir_flag, quoted};
 use crate::terminal::report::short;
+use driftless_runtime::offline;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// The argument that selects this session. That is its ID if its name is not a plain word, is ambiguous, or would be taken for
 /// a path.

@@ -20,11 +20,11 @@ use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::session::credit::Credit;
 use serde::{Deserialize, Serialize};
 
-use crate::offline::OfflineError;
-use crate::store::notes::Note;
-use crate::store::validation::{self, Metrics};
-use crate::store::{Folder, SessionFolder, StoreError};
-use crate::verify;
+use driftless_runtime::offline::OfflineError;
+use driftless_runtime::offline::verify;
+use driftless_runtime::store::notes::Note;
+use driftless_runtime::store::validation::{self, Metrics};
+use driftless_runtime::store::{Folder, SessionFolder, StoreError};
 
 pub(crate) use commands::{model_commands, selector};
 pub(crate) use history::{History, Sample};

@@ -40,7 +40,7 @@ fn the_folders_of_earlier_releases_are_summarized_as_a_replay_finds_them() {
         let folder =
             SessionFolder::at(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name));
         let summary = Summary::load(&data, &folder).unwrap();
-        let control = crate::offline::Offline::load(folder).unwrap().state.control;
+        let control = driftless_runtime::offline::Offline::load(folder).unwrap().state.control;
         assert_eq!((summary.height, summary.tokens), (control.height, control.counted_tokens), "{name}");
         assert!(summary.contributors > 0, "{name}");
     }

@@ -1,7 +1,7 @@
 //! A summary as indented lines, for `status` and for the end of a run.
 
 use super::{Finish, Peer, Summary, Validation};
-use crate::store::validation::Metrics;
+use driftless_runtime::store::validation::Metrics;
 
 /// The text names this many members with the most tokens.
 const MAX_NAMED: usize = 4;

@@ -12,9 +12,9 @@ use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
 
-use crate::disk_use::DiskUse;
-use crate::session::node::SessionEvent;
-use crate::session::wait::{Matter, Wait};
+use driftless_network::disk_use::DiskUse;
+use driftless_runtime::session::node::SessionEvent;
+use driftless_runtime::session::wait::{Matter, Wait};
 
 /// An event together with the fields that all events have.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::membership::Noise;
 
 use super::{ParentState, Report};
-use crate::store::validation::Metrics;
+use driftless_runtime::store::validation::Metrics;
 
 /// The unit and the epsilon of a declared privacy budget.
 pub(crate) fn noise_parts(noise: Noise) -> (&'static str, f32) {

@@ -2,9 +2,9 @@
 
 use driftless_protocol::agreed::manifest::Manifest;
 
-use crate::privacy::summaries::{self, Written};
-use crate::privacy::{Ledger, PrivacyError};
-use crate::store::{Folder, SessionFolder};
+use driftless_runtime::privacy::summaries::{self, Written};
+use driftless_runtime::privacy::{Ledger, PrivacyError};
+use driftless_runtime::store::{Folder, SessionFolder};
 
 pub(super) struct Coverage {
     /// What one record is, at a site with a budget and a table.

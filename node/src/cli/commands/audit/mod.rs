@@ -16,17 +16,17 @@ use serde_json::json;
 use super::StateArgument;
 use crate::creation::source::schema::NOISY;
 use crate::creation::tables::{self, MOMENTS};
-use crate::engine::tensor_table;
 use crate::error::{CommandError, no_privacy};
-use crate::files;
-use crate::offline;
-use crate::privacy::Ledger;
-use crate::privacy::log::{Announced, Declared, SentMetrics};
-use crate::store::validation::scores;
-use crate::store::{Folder, SessionFolder};
+use crate::terminal::files;
 use crate::terminal::output::{Output, bytes, columns};
-use crate::verify::charter_of;
 use coverage::Coverage;
+use driftless_runtime::engine::tensor_table;
+use driftless_runtime::offline;
+use driftless_runtime::offline::verify::charter_of;
+use driftless_runtime::privacy::Ledger;
+use driftless_runtime::privacy::log::{Announced, Declared, SentMetrics};
+use driftless_runtime::store::validation::scores;
+use driftless_runtime::store::{Folder, SessionFolder};
 use record::{Record, Sent, Update};
 
 /// List everything that this site sent in a session, who could receive it, and the privacy budget spent.

@@ -9,10 +9,10 @@ use driftless_protocol::{Hash, PeerKey};
 use serde::Serialize;
 
 use crate::error::CommandError;
-use crate::privacy::Ledger;
-use crate::privacy::log::{Announced, Declared, Entry, Logbook, Logged, SentMetrics};
-use crate::store::SessionFolder;
-use crate::verify::{Followed, follow};
+use driftless_runtime::offline::verify::{Followed, follow};
+use driftless_runtime::privacy::Ledger;
+use driftless_runtime::privacy::log::{Announced, Declared, Entry, Logbook, Logged, SentMetrics};
+use driftless_runtime::store::SessionFolder;
 
 /// An update that may have left.
 #[derive(Debug, Default, Serialize)]

@@ -7,10 +7,10 @@ use driftless_output::Inputs;
 use serde_json::{Value, json};
 
 use super::{Options, pytorch};
-use crate::engine::gpu_driver;
 use crate::error::CommandError;
-use crate::files;
+use crate::terminal::files;
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::engine::gpu_driver;
 
 pub(super) async fn run(
     options: &Options,

@@ -13,12 +13,12 @@ use driftless_platform::machine::free_disk;
 use serde::Serialize;
 
 use crate::daemon::limits::Limits;
-use crate::engine::{advice, gpu_driver};
 use crate::error::CommandError;
-use crate::session::node::clock;
-use crate::store::Folder;
 use crate::terminal::hints::with_dir;
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::engine::{advice, gpu_driver};
+use driftless_runtime::session::node::clock;
+use driftless_runtime::store::Folder;
 
 /// Less free disk space than this gets a warning.
 const LITTLE_DISK: u64 = 2_000_000_000;

@@ -9,12 +9,12 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
-use crate::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
 use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
-use crate::session::node::{Listen, NodeError, Reach, known_members};
-use crate::store::Folder;
+use driftless_network::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
+use driftless_runtime::session::node::{Listen, NodeError, Reach, known_members};
+use driftless_runtime::store::Folder;
 
 const ANSWER: Duration = Duration::from_secs(6);
 /// The most addresses that are tried for a measurement of delay and loss.

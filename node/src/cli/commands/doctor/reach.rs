@@ -1,12 +1,12 @@
 //! Who can reach this machine's node.
 
 use super::{Finding, Verdict};
-use crate::control::Proxy;
 use crate::daemon::reach::{self, Changes};
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use crate::session::node::{Node, NodeOptions};
-use crate::store::Folder;
+use driftless_network::control::Proxy;
+use driftless_runtime::session::node::{Node, NodeOptions};
+use driftless_runtime::store::Folder;
 
 /// Also returns whether a node is running and has peers.
 pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>) -> (Finding, bool) {
@@ -36,7 +36,7 @@ async fn of_stand_in(
     proxy: Option<Proxy>,
 ) -> Result<reach::Verdict, CommandError> {
     let stun = reach::stun_server(config, proxy.is_some())?;
-    let dir = tempfile::tempdir_in(folder.path()).map_err(crate::files::failed(folder.path()))?;
+    let dir = tempfile::tempdir_in(folder.path()).map_err(crate::terminal::files::failed(folder.path()))?;
     if let Some(port) = folder.port()? {
         Folder::create(dir.path())?.keep_port(port)?;
     }

@@ -5,11 +5,11 @@ use driftless_script::model_file::{self, WEIGHTS, Written};
 use serde_json::json;
 
 use super::Options;
-use crate::engine::tensor_table;
 use crate::error::CommandError;
-use crate::files;
-use crate::offline::Offline;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::tensor_table;
+use driftless_runtime::offline::Offline;
 
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     if options.dtype.is_some() || options.adapters.is_some() {

@@ -12,11 +12,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::{Options, external, is_saved_by_transformers, is_superseded, keep_licences};
-use crate::engine::tensor_table;
 use crate::error::CommandError;
-use crate::files;
-use crate::offline::Offline;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::tensor_table;
+use driftless_runtime::offline::Offline;
 
 /// With LoRA, this file gives each tensor of PEFT's file its name in the session.
 const NAMES: &str = "trainer/adapter_names.json";

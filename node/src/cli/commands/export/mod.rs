@@ -19,12 +19,13 @@ use serde_json::json;
 
 use super::eval::load;
 use super::{EarlierFlags, StateArgument};
-use crate::engine::{map_base, shape_of, trained_shape_of};
 use crate::error::CommandError;
-use crate::files;
 use crate::inference::generation::TextSettings;
 use crate::inference::no_text;
+use crate::states::earlier::state_at;
+use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::{map_base, shape_of, trained_shape_of};
 
 #[doc(hidden)]
 pub use crate::cli::released::ExportArguments;
@@ -68,7 +69,7 @@ pub enum NumberType {
 /// Writes the folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline =
-        load(dir, options.state.session.as_deref(), output)?.at(options.earlier.choice(), output)?;
+        state_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
     check_empty(&options.out, &finetuned::companions(&offline))?;
     if offline.charter.manifest.model.is_external() {
         if options.credits {

@@ -12,10 +12,10 @@ use super::sites::Sites;
 use super::{Options, privacy};
 use crate::daemon::summary::{Summary, Validation};
 use crate::error::CommandError;
-use crate::files;
-use crate::offline::Offline;
-use crate::session::left_out::LeftOut;
-use crate::verify;
+use crate::terminal::files;
+use driftless_runtime::offline::Offline;
+use driftless_runtime::offline::verify;
+use driftless_runtime::session::left_out::LeftOut;
 
 /// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";

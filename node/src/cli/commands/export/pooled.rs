@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use super::model_card::{plain, significant};
 use super::sites::leads_to;
-use crate::offline::Offline;
-use crate::privacy::log::{Logbook, Logged};
-use crate::store::validation::{Metrics, latest_pooled, reports_at};
-use crate::store::{Folder, SessionFolder};
+use driftless_runtime::offline::Offline;
+use driftless_runtime::privacy::log::{Logbook, Logged};
+use driftless_runtime::store::validation::{Metrics, latest_pooled, reports_at};
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// The mean of what at least two sites have sent about one state.
 #[derive(Serialize)]

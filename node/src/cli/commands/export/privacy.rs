@@ -1,9 +1,9 @@
 //! A model card's section on differential privacy.
 
 use super::sites::Sites;
-use crate::offline::Offline;
-use crate::privacy::{DEFAULT_DELTA, Ledger, Unit};
 use crate::terminal::report::noise_parts;
+use driftless_runtime::offline::Offline;
+use driftless_runtime::privacy::{DEFAULT_DELTA, Ledger, Unit};
 
 /// The budgets that the sites have declared, and what this site has spent. It is empty if there are none. `is_best` says that the
 /// state was chosen by its loss.

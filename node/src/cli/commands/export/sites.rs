@@ -7,8 +7,8 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::membership::{ControlPage, Noise};
 use driftless_tables::MIN_RECORDS;
 
-use crate::offline::{Offline, OfflineError};
-use crate::verify;
+use driftless_runtime::offline::verify;
+use driftless_runtime::offline::{Offline, OfflineError};
 
 /// The contributors of a state, including those that have left.
 pub(super) struct Sites {

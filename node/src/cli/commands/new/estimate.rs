@@ -14,10 +14,10 @@ use crate::creation::request::Request;
 use crate::creation::source::Source;
 use crate::daemon::limits::memory_limit;
 use crate::daemon::settings::Config;
-use crate::engine::budget::Budget;
-use crate::engine::{shape_of, total_memory};
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
+use driftless_runtime::engine::budget::Budget;
+use driftless_runtime::engine::{shape_of, total_memory};
 
 /// Returns a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
 pub(super) fn check(

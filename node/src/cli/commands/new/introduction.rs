@@ -6,10 +6,10 @@ use driftless_protocol::agreed::manifest::Manifest;
 use crate::creation::outlook::{self, Outlook};
 use crate::daemon::foreground::count;
 use crate::daemon::summary::selector;
-use crate::session::wait::dependence;
-use crate::store::Folder;
 use crate::terminal::hints::dir_flag;
 use crate::terminal::output::Output;
+use driftless_runtime::session::wait::dependence;
+use driftless_runtime::store::Folder;
 
 /// Prints the end and the worth of a session of the data `folder`, and stores the details.
 pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, output: Output) {

@@ -8,10 +8,10 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
-use crate::bandwidth::Rate;
 use crate::cli::commands::EarlierFlags;
 use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
 use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
+use driftless_network::bandwidth::Rate;
 
 /// Create a session, print its invitation and start training.
 #[derive(Debug, Clone, Default, Args)]

@@ -23,9 +23,9 @@ use crate::creation::source::table::TableModel;
 use crate::creation::source::texts::TextOptions;
 use crate::creation::source::{Scope, Source};
 use crate::creation::tables::{self, Wanted};
-use crate::engine::table::TableSettings;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::table::TableSettings;
 
 impl Options {
     /// The session that these flags ask for. `dir` is the data folder, in which `--from` may name a session.

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::creation::outlook::stored_details;
 use crate::error::CommandError;
-use crate::offline;
-use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::Output;
+use driftless_runtime::offline;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// The session that `argument` names, unless it stands for an invitation's file or for standard input.
 pub(in crate::cli) fn find(dir: &Path, argument: &str) -> Option<SessionFolder> {

@@ -19,7 +19,6 @@ use driftless_protocol::planner::{
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
 
-use crate::bandwidth::Rate;
 use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
 use crate::creation::forecast;
@@ -29,10 +28,11 @@ use crate::creation::source::Source;
 use crate::creation::source::model::Untrained;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
-use crate::privacy::Terms;
 use crate::terminal::output::Output;
 use chosen::print_default;
+use driftless_network::bandwidth::Rate;
 use driftless_protocol::basics::quantity::size;
+use driftless_runtime::privacy::Terms;
 use shown::{object, text};
 
 #[doc(hidden)]

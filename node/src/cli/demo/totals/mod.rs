@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use driftless_protocol::{Hash, PeerKey};
 
-use crate::disk_use::DiskUse;
-use crate::session::wait::Matter;
 use crate::terminal::report::{Line, Report, waiting_for};
+use driftless_network::disk_use::DiskUse;
+use driftless_runtime::session::wait::Matter;
 
 /// What does not change during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use driftless_protocol::Hash;
 
 use super::{Facts, Peer, Totals};
-use crate::disk_use::DiskUse;
 use crate::terminal::report::{ClosedSlot, Line, Report};
+use driftless_network::disk_use::DiskUse;
 
 pub fn facts(peers: usize) -> Facts {
     Facts { peers, tokens_per_step: 768, parameters: 834_304, stop_at: 1_000_000, rows: false, silos: false }

@@ -1,0 +1,4 @@
+//! Chooses among the states that a session's folder holds.
+
+mod best;
+pub(crate) mod earlier;

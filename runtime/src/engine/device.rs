@@ -1,0 +1,259 @@
+//! Selects the CPU or GPU that a session trains on, and its resource limits.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use driftless_compute::huggingface::MappedModel;
+use driftless_compute::{
+    AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape, SharedBudget,
+    TrainedShape,
+};
+use driftless_protocol::basics::quantity;
+use serde::{Deserialize, Serialize};
+
+use super::advice::has_nvidia_device;
+use super::budget::Budget;
+use super::gpu_driver::{self, DriverError};
+use super::preparation;
+
+const NO_VULKAN: &str = "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
+                         NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or use CUDA with `python -m driftless join`";
+
+/// A device as given on the command line: `auto`, `cpu`, `gpu`, or `gpu:` with a GPU's number or part of its
+/// name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Device {
+    /// A GPU if there is one and it supports the language model; otherwise the CPU.
+    #[default]
+    Auto,
+    /// The CPU.
+    Cpu,
+    /// A GPU.
+    Gpu(AdapterChoice),
+}
+
+impl FromStr for Device {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Device, String> {
+        match text.split_once(':') {
+            None if text == "auto" => Ok(Device::Auto),
+            None if text == "cpu" => Ok(Device::Cpu),
+            None if text == "gpu" => Ok(Device::Gpu(AdapterChoice::Best)),
+            Some(("gpu", gpu)) if !gpu.is_empty() => match gpu.parse() {
+                Ok(choice) => Ok(Device::Gpu(choice)),
+                Err(never) => match never {},
+            },
+            _ => {
+                Err("expected auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`"
+                    .into())
+            }
+        }
+    }
+}
+
+impl fmt::Display for Device {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Device::Auto => write!(f, "auto"),
+            Device::Cpu => write!(f, "cpu"),
+            Device::Gpu(AdapterChoice::Best) => write!(f, "gpu"),
+            Device::Gpu(AdapterChoice::Number(number)) => write!(f, "gpu:{number}"),
+            Device::Gpu(AdapterChoice::Named(name)) => write!(f, "gpu:{name}"),
+        }
+    }
+}
+
+impl TryFrom<String> for Device {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Device, String> {
+        text.parse()
+    }
+}
+
+impl From<Device> for String {
+    fn from(device: Device) -> String {
+        device.to_string()
+    }
+}
+
+/// A limit on GPU utilization, in percent: 1 to 100.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String")]
+pub struct Share(#[serde(deserialize_with = "quantity::field::percent")] u8);
+
+impl Share {
+    /// No limit.
+    pub const WHOLE: Share = Share(100);
+
+    /// The share as a number from 0 to 1.
+    #[doc(hidden)]
+    pub fn fraction(self) -> f64 {
+        f64::from(self.0) / 100.0
+    }
+}
+
+impl FromStr for Share {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Share, String> {
+        quantity::percent(text).map(Share)
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}%", self.0)
+    }
+}
+
+impl TryFrom<String> for Share {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Share, String> {
+        text.parse()
+    }
+}
+
+impl From<Share> for String {
+    fn from(share: Share) -> String {
+        share.to_string()
+    }
+}
+
+/// The compute resources that an engine may use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Compute {
+    /// The device.
+    pub device: Device,
+    /// Number of CPU threads.
+    pub threads: usize,
+    /// Limit on GPU utilization.
+    pub gpu_share: Share,
+    /// Whether the GPU stores activations in float16.
+    pub gpu_f16: bool,
+    /// The file that caches the GPU's autotuned tile sizes.
+    pub tiles: Option<PathBuf>,
+}
+
+impl Compute {
+    /// The CPU with this many threads.
+    pub fn cpu(threads: usize) -> Compute {
+        Compute { device: Device::Cpu, threads, gpu_share: Share::WHOLE, gpu_f16: false, tiles: None }
+    }
+
+    /// Checks that the selected device can train the model.
+    ///
+    /// # Errors
+    /// Those of [`Compute::engine`], except for lack of memory.
+    pub fn check(&self, shape: &Shape) -> Result<(), EngineError> {
+        match &self.device {
+            Device::Gpu(_) if !GpuEngine::trains(shape) => Err(EngineError::NotOnGpu { model: shape.name() }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates an engine with all parameters zero, and logs its device.
+    ///
+    /// # Errors
+    /// The device does not exist or cannot train this model.
+    pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
+        self.engine_for(shape.into(), options, None, Budget::under(None).for_gpu(0))
+    }
+
+    /// As [`Compute::engine`], for a model that may have trained token rows and a frozen base.
+    pub(crate) fn engine_for(
+        &self,
+        trained: TrainedShape,
+        options: EngineOptions,
+        base: Option<MappedModel>,
+        budget: SharedBudget,
+    ) -> Result<Engine, EngineError> {
+        let shape = *trained.shape();
+        let on_gpu = |adapter: &AdapterChoice| {
+            let share = f32::from(self.gpu_share.0) / 100.0;
+            let on =
+                GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
+            preparation::publishing(|report| {
+                GpuEngine::start(&trained, options, &on, base.as_ref(), budget, report)
+            })
+        };
+        let device = self.device_for(&shape);
+        match gpu_driver::open(device, self.dir(), |gpu| on_gpu(&AdapterChoice::Number(gpu.adapter.number))) {
+            Ok(Some(engine)) => {
+                say(&engine);
+                return Ok(engine.into());
+            }
+            Ok(None) if *device == Device::Cpu => {}
+            Ok(None) if has_nvidia_device() => gpu_driver::warn_of_fallback(NO_VULKAN.into()),
+            Ok(None) => tracing::info!("no GPU was found; training on the CPU"),
+            // The node is stopping, and closes the session in order with any engine.
+            Err(DriverError::Failed(EngineError::Ending)) => {}
+            // Even with `--device gpu`, since a service would otherwise restart without end.
+            Err(DriverError::Crash(reason)) => {
+                gpu_driver::warn_of_fallback(format!("training on the CPU, because {reason}"))
+            }
+            Err(DriverError::Failed(error)) if *device == Device::Auto => {
+                gpu_driver::warn_of_fallback(format!("{error}; training on the CPU instead"));
+            }
+            Err(DriverError::Failed(error)) => return Err(error),
+        }
+        let mut engine = CpuEngine::new(trained, options)?;
+        base.into_iter().for_each(|base| engine.map_base(base.into()));
+        Ok(engine.into())
+    }
+
+    /// Steps of tabular models often take microseconds on the CPU, so they use a GPU only on request.
+    pub(super) fn device_for(&self, shape: &Shape) -> &Device {
+        match &self.device {
+            Device::Auto if shape.text().is_none() || !GpuEngine::trains(shape) => &Device::Cpu,
+            device => device,
+        }
+    }
+
+    /// The data folder, which holds the tuned tile sizes.
+    fn dir(&self) -> Option<&Path> {
+        self.tiles.as_deref()?.parent()
+    }
+}
+
+fn say(engine: &GpuEngine) {
+    let bytes = engine.memory().bytes;
+    let adapter = engine.adapter();
+    tracing::info!("training on {}, using {} MB of GPU memory", adapter.name, bytes.div_ceil(1_000_000));
+    tracing::info!("cooperative matrices: {}", engine.cooperative_matrices());
+    if adapter.software {
+        tracing::warn!(
+            "{} is a software renderer, not a GPU; the CPU engine (--device cpu) is much faster",
+            adapter.name
+        );
+    }
+}
+
+/// The machine's cores; at least 1.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn devices_and_shares_are_read_back_as_they_are_written() {
+        for text in ["auto", "cpu", "gpu", "gpu:1", "gpu:radeon rx"] {
+            assert_eq!(text.parse::<Device>().unwrap().to_string(), text);
+        }
+        for wrong in ["", "gpu:", "tpu", "cpu:1"] {
+            assert!(wrong.parse::<Device>().unwrap_err().contains("auto, cpu, gpu"), "{wrong}");
+        }
+        assert_eq!("50%".parse::<Share>().unwrap().to_string(), "50%");
+        assert_eq!("50".parse::<Share>(), Ok(Share(50)));
+        for wrong in ["0%", "101%", "half"] {
+            assert!(wrong.parse::<Share>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Collects what a node knows about the ways in which others can reach it.
+
+use std::net::{IpAddr, UdpSocket};
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use libp2p::Multiaddr;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::forwarding::{Forwarding, RouterAnswer, When};
+use super::listen::{self, Reach};
+use super::stun::{Nat, StunServer};
+use crate::session::node::{Inner, Node};
+use driftless_network::control::{ip_of, is_relayed};
+
+/// How long a command waits for a slow router. The node goes on asking after that.
+const ROUTER: Duration = Duration::from_secs(15);
+
+/// A node's addresses, by how it has learned them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Exposure {
+    /// All that it gives to others.
+    pub addresses: Vec<Multiaddr>,
+    /// The first public address of `--advertise`.
+    pub advertised: Option<Multiaddr>,
+    /// The public addresses of its own interfaces.
+    pub interfaces: Vec<IpAddr>,
+    pub router: RouterAnswer,
+    pub nat: Nat,
+    /// Where its connected peers are.
+    pub peers: Vec<IpAddr>,
+}
+
+impl Exposure {
+    pub fn has_ipv6(&self) -> bool {
+        self.interfaces.iter().any(IpAddr::is_ipv6)
+    }
+
+    pub fn public_ipv4(&self) -> Option<IpAddr> {
+        self.interfaces.iter().copied().find(IpAddr::is_ipv4)
+    }
+
+    /// Whether it has an address that a mesh VPN may have given it.
+    pub fn may_have_vpn(&self) -> bool {
+        self.addresses.iter().filter_map(ip_of).any(listen::is_shared)
+    }
+
+    pub fn has_relay(&self) -> bool {
+        self.addresses.iter().any(|address| is_relayed(address) && Reach::of(address) == Reach::World)
+    }
+
+    /// Whether it expects that any peer can dial it.
+    pub fn is_open(&self) -> bool {
+        self.router.is_open() || self.advertised.is_some() || self.public_ipv4().is_some()
+    }
+
+    /// The widest reach of its addresses, if it has any.
+    pub fn widest(&self) -> Option<Reach> {
+        self.addresses.iter().map(Reach::of).min()
+    }
+}
+
+impl Node {
+    /// Starts asking the home router, if there is one, to forward this peer's ports once a peer outside has seen it.
+    pub fn ask_router(&self) {
+        self.start_forwarding(When::Seen);
+    }
+
+    /// Changes when the router is asked. A change removes the present mappings first.
+    #[doc(hidden)]
+    pub async fn ask_router_when(&self, when: When) {
+        let other = self
+            .inner
+            .forwarding
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|task| task.when != when);
+        if let Some(task) = other {
+            task.stop().await;
+        }
+        self.start_forwarding(when);
+    }
+
+    fn start_forwarding(&self, when: When) {
+        let Inner { control, router, data_ports, seed, forwarding, .. } = &*self.inner;
+        let mut task = forwarding.lock().unwrap_or_else(PoisonError::into_inner);
+        task.get_or_insert_with(|| {
+            Forwarding::start(control.clone(), router.clone(), data_ports, seed, when)
+        });
+    }
+
+    /// Stops asking the router, and removes the mappings that it has made.
+    #[doc(hidden)]
+    pub async fn remove_port_mappings(&self) {
+        let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(task) = task {
+            task.stop().await;
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn router_answer(&self) -> RouterAnswer {
+        self.router_answers().map_or(RouterAnswer::NotAsked, |answers| *answers.borrow())
+    }
+
+    fn router_answers(&self) -> Option<watch::Receiver<RouterAnswer>> {
+        let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner);
+        task.as_ref().map(|task| task.answer.clone())
+    }
+
+    /// Waits a limited time for the router and the STUN server. Later invitations have the addresses that they report.
+    #[doc(hidden)]
+    pub async fn exposure(&self, stun: Option<StunServer>) -> Exposure {
+        let router = async {
+            if let Some(mut answers) = self.router_answers() {
+                let _ =
+                    tokio::time::timeout(ROUTER, answers.wait_for(|answer| *answer != RouterAnswer::Pending))
+                        .await;
+            }
+        };
+        let ((), nat) = tokio::join!(router, futures::future::OptionFuture::from(stun.map(StunServer::ask)));
+        let nat = nat.unwrap_or_default();
+        *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner) = nat;
+        // The control plane also lists addresses at which peers have seen it. Only this machine's own can be bound.
+        let is_own = |ip: &IpAddr| listen::is_public(*ip) && UdpSocket::bind((*ip, 0)).is_ok();
+        Exposure {
+            addresses: self.addresses_for_others(),
+            advertised: self
+                .inner
+                .advertise
+                .iter()
+                .find(|address| Reach::of(address) == Reach::World)
+                .cloned(),
+            interfaces: self.listen_addresses().iter().filter_map(ip_of).filter(is_own).collect(),
+            router: self.router_answer(),
+            nat,
+            peers: self.inner.router.connected().borrow().values().filter_map(|seen| seen.address).collect(),
+        }
+    }
+
+    /// The QUIC address that follows from the STUN server's answer. It has no port if the NAT changes ports, which tells a
+    /// joiner that dialling is useless.
+    pub(super) fn stun_address(&self) -> Option<Multiaddr> {
+        let listening = self.listen_addresses();
+        let quic = listening.iter().find(|address| {
+            ip_of(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback()) && !listen::is_tcp(address)
+        })?;
+        let nat = *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner);
+        match nat {
+            Nat::KeepsPorts(ip) => quic.replace(0, |_| Some(ip.into())),
+            Nat::ChangesPorts(ip) if Reach::of(quic) != Reach::World => Some(ip.into()),
+            _ => None,
+        }
+    }
+}
