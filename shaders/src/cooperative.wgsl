@@ -2,6 +2,8 @@
 // which a subgroup holds together.
 
 alias Operand = f16;
+// Staged rows are padded with 16 bytes against bank conflicts.
+const PADDING: u32 = 8u;
 
 fn rounded(value: vec4f) -> vec4<Operand> {
     return vec4h(value);

@@ -9,8 +9,6 @@
 const DEPTH: u32 = 2048u / SIDE;
 // The vectors of each operand that an invocation loads for that depth.
 const EACH: u32 = QUADS * DEPTH / THREADS;
-// Rows are padded against bank conflicts.
-const PADDING: u32 = 8u;
 const OF_B: u32 = SIDE * (DEPTH + PADDING);
 // The largest value that has been seen is scaled to 2^5, so 2^9 times as much still fits.
 const SCALED_EXPONENT: u32 = 5u;

@@ -1,6 +1,8 @@
 // Stands in for cooperative.wgsl in tests, on drivers without such matrices.
 
 alias Operand = f32;
+// The same 16 bytes. Eight of these operands would exceed a workgroup memory of 32 KiB.
+const PADDING: u32 = 4u;
 // Where a matrix begins, and the distances between its rows and its columns.
 alias Left = vec3u;
 alias Right = vec3u;
