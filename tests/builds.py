@@ -7,12 +7,14 @@ from pathlib import Path
 
 from needs import ROOT, TARGET
 
-# The releases whose public items are guarded, from the oldest to the latest.
-RELEASES = ("e85b8a00", "14da2612")
+# The latest release. Its public items include those of all earlier ones.
+RELEASE = "247f8582"
 # The whole workspace is always selected, so that libraries keep their features and are built once.
 WORKSPACE = ["--workspace", "--features", "driftless-sim/mutants"]
 OPTIMIZED = ("protocol", "compute", "sim")
 TEST_BUILD = [*WORKSPACE, *(f"--config=profile.dev.package.driftless-{name}.codegen-units=1" for name in OPTIMIZED)]
+# The unit tests of one crate need speed only in the kernels of `compute`.
+QUICK_TO_COMPILE = [f"--config=profile.dev.package.driftless-{name}.opt-level=1" for name in ("protocol", "sim")]
 RELEASE_BUILD = ["cargo", "build", "--locked", "--release", "--workspace"]
 
 
@@ -26,7 +28,12 @@ def use_programs(*folders: Path) -> None:
 def cargo(verb: str, *words: str) -> list[str]:
     """A command of cargo on the test build. Any other settings would compile the largest crates again."""
     settings = ["CARGO_INCREMENTAL=0", f"RUSTC_WORKSPACE_WRAPPER={ROOT / 'tests/rustc-wrapper'}"]
-    return ["env", *settings, "cargo", verb, *(WORKSPACE if verb == "clippy" else TEST_BUILD), *words]
+    return ["env", *settings, "cargo", verb, *TEST_BUILD, *words]
+
+
+def tests_of_crate(folder: str, *words: str) -> list[str]:
+    """Builds the unit tests of one crate incrementally, with only the crates that it depends on, and runs them."""
+    return ["cargo", "test", f"--manifest-path={ROOT / folder / 'Cargo.toml'}", *QUICK_TO_COMPILE, "--lib", *words]
 
 
 def released_source(commit: str) -> Path:
@@ -40,7 +47,7 @@ def released_source(commit: str) -> Path:
     return folder
 
 
-def released_program(commit: str = RELEASES[-1]) -> Path:
+def released_program(commit: str = RELEASE) -> Path:
     """The `driftless` of a commit. It is built once, beginning with the dependencies of today's release build."""
     program = TARGET / "released" / commit / "driftless"
     if not program.exists():

@@ -7,7 +7,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import needs
-from builds import cargo, use_programs
+from builds import cargo, tests_of_crate, use_programs
 from needs import PYTHON, ROOT, TARGET
 from phases import Phases
 
@@ -16,11 +16,13 @@ GPU_TESTS = ["gpu::", "tests::gpu"]
 QUICK_TESTS = ["documents::", "fuzz_targets::", "help::", "workspace::", "--skip=documents::examples"]
 # A test is among the targets, because the tests' dependencies add features to those of the programs.
 PROGRAMS = cargo("build", "--bins", "--test=end_to_end")
+BUILD = cargo("build", "--bins", "--tests", "--examples")
 MISHAPS = ["env", f"PYTHONPATH={ROOT / 'tests'}", str(PYTHON / "python"), "-m", "mishaps"]
 # python/tests/test_mishaps.py says what these seeds must draw.
 MISHAP_SEEDS, MISHAP_SECONDS = (1729, 10750), 10
 MODES = {
     "quick": "only the lints and the fast tests",
+    "unit": "the unit tests of the crate in the following folder, built incrementally, with `cargo test`'s arguments",
     "rust": "`cargo test` with the following arguments",
     "python": "pytest with the following arguments",
     "mishaps": "real nodes under the random mishaps of the following seeds",
@@ -41,20 +43,19 @@ def install_python_packages(phases: Phases, is_quick: bool) -> bool:
     return phases.run("Python packages", [*pip, *packages], in_background=True)
 
 
+def lint(phases: Phases, name: str, command: list[str]) -> bool:
+    if needs.succeeds("cargo", name, "--version"):
+        return phases.run(f"cargo {name}", command)
+    phases.skip(f"cargo {name}", "it is not installed (rustup component add clippy rustfmt)")
+    return True
+
+
 def lint_and_build(phases: Phases, has_python: bool, is_quick: bool) -> bool:
-    lints = {
-        "fmt": ["cargo", "fmt", "--all", "--check"],
-        "clippy": cargo("clippy", "--all-targets", "--", "-D", "warnings"),
-    }
     with ThreadPoolExecutor() as pool:
         # PyTorch is a large download, so it arrives while Rust is compiled.
         installing = pool.submit(lambda: has_python and install_python_packages(phases, is_quick))
-        for lint, command in lints.items():
-            if not needs.succeeds("cargo", lint, "--version"):
-                phases.skip(f"cargo {lint}", "it is not installed (rustup component add clippy rustfmt)")
-            elif not phases.run(f"cargo {lint}", command):
-                return False
-        phases.run("build", cargo("build", "--bins", "--tests"))
+        if lint(phases, "fmt", ["cargo", "fmt", "--all", "--check"]) and phases.run("build", BUILD):
+            lint(phases, "clippy", [sys.executable, str(ROOT / "tests/warnings_of.py"), *BUILD])
     if installing.result():
         phases.run("ruff format", [PYTHON / "ruff", "format", "--check"])
         phases.run("ruff check", [PYTHON / "ruff", "check"])
@@ -131,6 +132,9 @@ def main() -> None:
         parser.error("quick takes no arguments")
     if mode == "run" and not words:
         parser.error("run needs a command, such as `driftless --help`")
+    crates = sorted(manifest.parent.name for manifest in ROOT.glob("*/Cargo.toml") if manifest.parent.name != "fuzz")
+    if mode == "unit" and not (words and words[0].rstrip("/") in crates):
+        parser.error(f"unit needs the folder of a crate: {', '.join(crates)}")
 
     needs.require_compilers()
     if needs.IS_LINUX:
@@ -142,6 +146,8 @@ def main() -> None:
         phases.skip("ruff, mypy and the Python package's tests", problem)
 
     use_programs(TARGET / "debug")
+    if mode == "unit":
+        sys.exit(subprocess.call([*needs.user_namespace(), *tests_of_crate(*words)]))
     if mode and not is_quick:
         sys.exit(run_alone(mode, words))
     if not lint_and_build(phases, not problem, is_quick):
