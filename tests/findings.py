@@ -14,11 +14,16 @@ class Figure(NamedTuple):
     value: float
 
 
+class Stale:
+    """The code has changed since the stored runs of a check were trained, so its figures may have moved."""
+
+
 # A check yields what it has measured, and a description of each of its failures.
-Findings = Iterator[Figure | str]
+Finding = Figure | Stale | str
+Findings = Iterator[Finding]
 
 
-def figures_and_failures(findings: Iterable[Figure | str]) -> tuple[dict[str, float], list[str]]:
+def figures_and_failures(findings: Iterable[Finding]) -> tuple[dict[str, float], list[str]]:
     found = list(findings)
     figures = {one.name: float(f"{one.value:.6g}") for one in found if isinstance(one, Figure)}
     return figures, [one for one in found if isinstance(one, str)]
@@ -37,7 +42,8 @@ def figures_in(line: str, pattern: str) -> Iterator[Figure]:
     if match := re.search(re.sub(r"\{([a-z_]+)\}", r"(?P<\1>[-+]?\\d+(?:\\.\\d+)?)", pattern), line):
         row = [text for at, text in enumerate(match.groups(), 1) if at not in match.re.groupindex.values()]
         for name, value in match.groupdict().items():
-            yield Figure(" ".join([*row, *name.split("_")]), float(value))
+            if value is not None:
+                yield Figure(" ".join([*row, *name.split("_")]), float(value))
 
 
 def run(words: str, *more: str | Path, folder: Path | None = None, figures: Iterable[str] = ()) -> Findings:

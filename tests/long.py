@@ -13,17 +13,26 @@ import textwrap
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 import long_record as record
 from builds import RELEASE_BUILD, use_programs
-from findings import Findings, figures_and_failures
+from findings import Findings, Stale, figures_and_failures
 from long_needs import REMEDIES, is_met
-from long_parts import MAX_MINUTES, PARTS, Part
+from long_parts import MAX_MINUTES, PARTS, RELEASE_PARTS, USUAL_PARTS, Part
 from long_record import Result, group_of, verdict
 from manual_figures import claims, contradictions
 from needs import PYTHON, ROOT, TARGET, use_network_tools
+
+OPEN_VERDICTS = {
+    "failed": "have failed",
+    "stale": "are stale, and `./test long --retrain PART` trains one again",
+    "not run": "have not run",
+}
+# Training takes up to this many minutes for a part whose stored runs are all stale.
+RETRAINING_MINUTES = 120
 
 
 def isolated(check: Callable[[], Findings], folder: Path, deadline: float) -> Findings:
@@ -82,7 +91,8 @@ def run_part(part: Part, folder: Path, commit: str, end: float) -> Result | None
         found.append(f"it timed out after {part.timeout:g} minutes")
     figures, failures = figures_and_failures(found)
     date, minutes = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), round((time.monotonic() - begun) / 60, 2)
-    return Result(commit, date, minutes, figures, [failure.replace(f"{ROOT}/", "") for failure in failures])
+    failures = [failure.replace(f"{ROOT}/", "") for failure in failures]
+    return Result(commit, date, minutes, figures, failures, any(isinstance(one, Stale) for one in found))
 
 
 def run_parts(
@@ -94,7 +104,8 @@ def run_parts(
         if time.monotonic() + 60 * (earlier[name].minutes if name in earlier else part.minutes) < end:
             print(f"\n== {name}: {part.about}", flush=True)
             if result := run_part(part, folder / name, commit, end):
-                yield name, result
+                is_kept = result.is_stale and name in earlier
+                yield name, replace(result, figures=earlier[name].figures) if is_kept else result
             else:
                 print(f"\nThe time is up, so {name} was stopped without a result.")
 
@@ -124,26 +135,29 @@ def summarize(finished: dict[str, Result]) -> bool:
         problems = result.failures or list(contradictions(claims(), name, result.figures))
         has_passed &= not problems
         print(line_of(name, result), *map(indented, problems), sep="\n")
-        if result.minutes > MAX_MINUTES and not PARTS[name].minutes:
+        if result.minutes > MAX_MINUTES and not (PARTS[name].minutes or PARTS[name].retrain):
             print(indented(f"Split this part, since it took more than {MAX_MINUTES} minutes."))
     recorded = record.read()
-    for wanted in ("failed", "not run"):
+    for wanted, words in OPEN_VERDICTS.items():
         if names := [name for name in PARTS if verdict(recorded.get(name)) == wanted]:
-            print(f"{len(names)} of {len(PARTS)} parts have {wanted}:", indented(", ".join(names)), sep="\n")
+            print(f"{len(names)} of {len(PARTS)} parts {words}:", indented(", ".join(names)), sep="\n")
+    minutes = sum(recorded[name].minutes for name in USUAL_PARTS if name in recorded)
+    print(f"Without those for a release, the parts took {minutes:.0f} minutes when they last ran.")
     return has_passed
 
 
 def named(word: str) -> list[str]:
-    if names := [name for name in PARTS if word in (name, group_of(name))]:
+    if names := [word] if word in PARTS else [name for name in PARTS if group_of(name) == word]:
         return names
     raise argparse.ArgumentTypeError(f"unknown part {word}: `./test long --list` has all")
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./test long", description=__doc__)
-    parser.add_argument(
-        "parts", nargs="*", type=named, metavar="PART", help="`search` stands for all `search/...` [default: all]"
-    )
+    about = "`links` stands for all `links/...` [default: all but those for a release]"
+    parser.add_argument("parts", nargs="*", type=named, metavar="PART", help=about)
+    parser.add_argument("--release", action="store_true", help="also run the slow parts that only a release needs")
+    parser.add_argument("--retrain", action="store_true", help="train stale runs again, instead of reporting them")
     parser.add_argument("--skip", nargs="+", type=named, default=[], metavar="PART", help="leave these parts out")
     parser.add_argument(
         "--minutes", type=float, default=math.inf, metavar="N", help="stop this long after the release build"
@@ -157,15 +171,13 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     args, earlier = arguments(), record.read()
-    names = [name for group in args.parts or [PARTS] for name in group if not any(name in it for it in args.skip)]
+    groups = [*(args.parts or [PARTS if args.list else USUAL_PARTS]), RELEASE_PARTS if args.release else []]
+    names = [name for name in PARTS if any(name in it for it in groups) and not any(name in it for it in args.skip)]
     if args.list:
         for name in names:
             needs = ", ".join(PARTS[name].needs.split())
-            print(
-                line_of(name, earlier.get(name)),
-                indented(PARTS[name].about + (needs and f" It needs {needs}.")),
-                sep="\n",
-            )
+            notes = (needs and f" It needs {needs}.") + " It runs before a release." * (name in RELEASE_PARTS)
+            print(line_of(name, earlier.get(name)), indented(PARTS[name].about + notes), sep="\n")
         return
     use_network_tools()
     missing = {
@@ -173,6 +185,9 @@ def main() -> None:
     }
     unmet = {name for group in missing.values() for name in group}
     parts = {name: PARTS[name] for name in record.most_urgent_first(names, earlier) if name not in unmet}
+    for name, part in parts.items():
+        if args.retrain and part.retrain:
+            parts[name] = replace(part, check=part.retrain, minutes=RETRAINING_MINUTES)
 
     commit, finished = current_commit(), {}
     if parts and subprocess.run(RELEASE_BUILD, cwd=ROOT).returncode:

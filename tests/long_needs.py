@@ -1,13 +1,11 @@
 """What parts of `./test long` need from the machine, and how to provide it."""
 
-import os
 import shutil
 import subprocess
 from pathlib import Path
 
 from engine_checks import VALIDATION_LAYER
-from long_checks import DICTIONARY, FASHION_MNIST, HEART_DISEASE, PYTHON_MANUAL
-from needs import ROOT
+from stored_runs import DICTIONARY, PYTHON_MANUAL
 
 REMEDIES = {
     "root": "network namespaces are created with root's privileges",
@@ -19,7 +17,6 @@ REMEDIES = {
     "turnserver": "as root, `./test quick` unpacks coturn without starting a service",
     "/dev/net/tun": "for example: modprobe tun",
     "micromamba": "see https://mamba.readthedocs.io",
-    "apt-get": "the compilers are unpacked from Debian's packages",
     "uv": "pip install uv",
     "objdump": "for example: apt-get install binutils",
     "cargo-deny": "cargo install --locked cargo-deny",
@@ -29,9 +26,7 @@ REMEDIES = {
     "promtool": "for example: apt-get install prometheus",
     VALIDATION_LAYER: "for example: apt-get install vulkan-validationlayers",
     DICTIONARY: "for example: apt-get install dict-gcide",
-    FASHION_MNIST: "for example: apt-get install dataset-fashion-mnist",
     PYTHON_MANUAL: "for example: apt-get install python3.11-doc",
-    HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
 }
 
 
@@ -39,6 +34,4 @@ def is_met(need: str) -> bool:
     if need == "root":
         # In a container, root may lack this privilege.
         return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
-    if need == HEART_DISEASE:
-        return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
     return Path(need).exists() if need.startswith("/") else shutil.which(need) is not None

@@ -19,10 +19,14 @@ class Result:
     minutes: float
     figures: dict[str, float]
     failures: list[str]
+    # The figures are those of an earlier result, since the stored runs behind them are from other code.
+    is_stale: bool = False
 
 
 def verdict(result: Result | None) -> str:
-    return "not run" if result is None else "failed" if result.failures else "passed"
+    if result is None:
+        return "not run"
+    return "failed" if result.failures else "stale" if result.is_stale else "passed"
 
 
 def read(file: Path = RECORD) -> dict[str, Result]:
@@ -44,7 +48,7 @@ def write(names: Iterable[str], results: dict[str, Result], file: Path = RECORD)
 
 
 def group_of(name: str) -> str:
-    """The check that a part such as `search/2000` was split from."""
+    """The check that a part such as `links/loss` was split from."""
     return name.partition("/")[0]
 
 

@@ -18,17 +18,17 @@ NEW = "new plays --data=text.txt --seed=1"
 # Two cores can give four nodes this many tokens a second each.
 SPEED = 2000
 ONE_WAY_SECONDS, LATE_SECONDS = 0.05, 10
-# The single machine tries these batch sizes, in runs of these lengths. The crowd's loss should lie between theirs.
-BATCHES, TOKENS = (16, 32), (2_000_000, 3_000_000)
+# The single machine is best with this batch size. The crowd's loss should lie between those of its two runs.
+BATCH, TOKENS = 16, (2_000_000, 3_000_000)
 
 
 def final_loss(node: Node) -> float:
     return float(results(f"driftless --dir={node.name} eval plays")[-1]["loss"])
 
 
-def alone(batch: int) -> Findings:
+def alone() -> Findings:
     def train(tokens: int) -> Figure:
-        node = Node(f"{tokens}", ["driftless"], f"{NEW} {LOCAL} --peers=1 --batch={batch} --tokens={tokens}")
+        node = Node(f"{tokens}", ["driftless"], f"{NEW} {LOCAL} --peers=1 --batch={BATCH} --tokens={tokens}")
         node.last_block()
         node.stop()
         return Figure(f"loss after {tokens}", final_loss(node))
@@ -44,9 +44,8 @@ def tokens_alone(loss: float, losses: list[float]) -> float:
 
 def crowd() -> Findings:
     """The single machine has the recorded losses, and is charged only for its tokens, at any batch size."""
-    singles = [long_record.read().get(f"readme/alone-{batch}") for batch in BATCHES]
-    curves = [list(single.figures.values()) for single in singles if single and not single.failures]
-    if len(curves) < len(BATCHES):
+    single = long_record.read().get(f"readme/alone-{BATCH}")
+    if not single or single.failures:
         yield "the single machine has not been measured: run `./test long readme`"
         return
     shutil.copy(TEXT, "text.txt")
@@ -66,6 +65,6 @@ def crowd() -> Findings:
     speed = step * statistics.median(one["steps_per_second"] for node in nodes for one in node.all("trained"))
     yield from within("tokens a second", speed, 0.95 * SPEED, 1.01 * SPEED)
     loss, seconds = final_loss(creator), creator.all("block")[-1]["at"] - created["at"]
-    tokens = min(tokens_alone(loss, curve) for curve in curves)
+    tokens = tokens_alone(loss, list(single.figures.values()))
     yield from within("tokens of one machine", tokens, 0.9 * TOKENS[0], 1.1 * TOKENS[1])
     yield from (Figure("loss", loss), Figure("seconds", seconds), Figure("worth", tokens / SPEED / seconds))

@@ -32,8 +32,8 @@ def compare(
     batch: int,
     context: int,
     rounds: int,
-) -> float:
-    """The median ratio of our speed to that of PyTorch's faster precision."""
+) -> None:
+    """Prints the median ratio of our speed to that of PyTorch's faster precision."""
     tokens, optimizers, pairs = torch.randint(256, (batch, context + 1)), optimizers_for(model, False), []
     command = ["driftless", "--json", "bench", "--optimizer=adamw", f"--batch={batch}", f"--seconds={SECONDS}", *flags]
     for _ in range(rounds):
@@ -45,25 +45,21 @@ def compare(
         pairs.append((ours / theirs, ours, theirs, precision))
     ratio, ours, theirs, precision = statistics.median_low(pairs)
     print(f"{flags[0]}: {ratio:.2f} times PyTorch, {ours:.0f} against {theirs:.0f} tokens/s in {precision}", flush=True)
-    return ratio
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("base", help="the folder of a model for LoRA, such as SmolLM2-135M")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--at-least", type=float, default=0, help="fail if a ratio is lower")
     arguments = parser.parse_args()
     torch.set_num_threads(1)
-    ratios = []
     for name, (sizes, batch) in GPTS.items():
         gpt = Gpt(*sizes, 256)
-        ratios.append(compare([f"--model={name}"], gpt, gpt, batch, sizes[3], arguments.rounds))
+        compare([f"--model={name}"], gpt, gpt, batch, sizes[3], arguments.rounds)
     base = AutoModelForCausalLM.from_pretrained(arguments.base, dtype=torch.float32)
     tuned = get_peft_model(base, LoraConfig(r=16, target_modules="all-linear"))
     flags = ["--lora=16", f"--from={arguments.base}", "--context=256"]
-    ratios.append(compare(flags, tuned, lambda tokens: tuned(tokens, use_cache=False).logits, 1, 256, arguments.rounds))
-    sys.exit(min(ratios) < arguments.at_least)
+    compare(flags, tuned, lambda tokens: tuned(tokens, use_cache=False).logits, 1, 256, arguments.rounds)
 
 
 if __name__ == "__main__":

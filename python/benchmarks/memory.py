@@ -61,7 +61,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, usage="%(prog)s [OPTIONS] OPTIONS_OF_NEW")
     parser.add_argument("--steps", type=int, default=3, help="at least 2, since the first is not timed")
     parser.add_argument("--partner", metavar="RATE", help="adds a peer with this uplink, which delays certificates")
-    parser.add_argument("--at-most", type=float, metavar="GB", help="fail if the peak memory is higher")
     args, options = parser.parse_known_args()
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as notes:
         new = ["driftless", "--json", f"--dir={folder}", "new", "memory", *options, *NODE]
@@ -92,8 +91,6 @@ def main() -> None:
     print(f"memory: planned {planned}, peak {peak:.2f} GB, anonymous {max(anonymous):.2f} GB")
     print(f"disk: planned {planned_disk}, peak {max(disk):.2f} GB")
     print(f"a step takes {seconds / steps:.2f} s and {cpu / steps:.2f} CPU seconds")
-    if args.at_most is not None and peak > args.at_most:
-        raise SystemExit(f"the peak of {peak:.2f} GB is above {args.at_most} GB")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import subprocess
 import long
 import long_record as record
 import pytest
-from findings import Figure, figures_and_failures, run, within
+from findings import Figure, Stale, figures_and_failures, run, within
 from long_needs import REMEDIES
 from long_parts import PARTS, QUICK_PARTS, Part
 from manual_figures import claims, claims_in, contradictions
@@ -95,6 +95,13 @@ def test_every_kind_of_failure_is_recorded_and_later_parts_still_run(tmp_path):
         "does-not-build": ({}, ["KeyError: 'key'"]),
         "passes": ({"up our rate": 9.5, "up cap": 10}, []),
     }
+
+
+def test_a_stale_part_is_no_failure_and_keeps_its_figures(tmp_path):
+    ((_, found),) = long.run_parts({"a": Part("", lambda: [Stale()])}, {"a": result()}, tmp_path, "", math.inf)
+    record.write(["a"], {"a": found}, tmp_path / "record")
+    found = record.read(tmp_path / "record")["a"]
+    assert (record.verdict(found), found.figures, found.failures) == ("stale", {"loss": 1.5}, [])
 
 
 def test_a_part_that_the_time_limit_stops_has_no_result(tmp_path):

@@ -2,9 +2,6 @@
 //!
 //! The split depends only on the model and on the sizes of the operands, so the number of threads changes no bit.
 
-#[cfg(test)]
-pub(super) mod forecast;
-
 use super::reduce::add_column_sums;
 use rayon::prelude::*;
 use std::cell::Cell;
@@ -48,8 +45,6 @@ pub(crate) fn run<T: Send>(tasks: impl Iterator<Item = T>, each: impl Fn(T) + Sy
         Mode::Parallel if tasks.size_hint().1 != Some(1) => {
             tasks.collect::<Vec<T>>().into_par_iter().with_max_len(1).for_each(&each);
         }
-        #[cfg(test)]
-        Mode::Serial => forecast::run(tasks, usize::MAX, each),
         _ => tasks.for_each(each),
     }
 }

@@ -54,8 +54,5 @@ pub(crate) use kernel::{Kernel, View};
 pub use perturbation::Perturbation;
 pub(crate) use submission::Dispatch;
 
-// naga has no SPIR-V backend on macOS.
-#[cfg(all(test, not(target_os = "macos")))]
-mod spirv;
 #[cfg(test)]
 mod testing;

@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(effective_peers(4, 10.0), 169.0 / 103.0);
     }
 
-    /// The sizes are those of the Llama and `gpt:tiny` in docs/research/benchmarks.md.
+    /// The sizes are those of the Llama and the `gpt:tiny` that the estimate was fitted to.
     #[test]
     fn only_sessions_within_a_measured_one_count_as_measured() {
         assert!(is_measured(275_424, 64, 300.0));

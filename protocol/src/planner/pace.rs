@@ -47,7 +47,7 @@ const VOTES: f64 = 3.0;
 const BLOCK: f64 = 1.0;
 
 /// The nanoseconds per parameter in which the training thread copies a fragment and applies its correction, with the built-in
-/// engine and through a script's socket. For a script, `python/benchmarks/blocking.py` measures 9 on a 2 GHz Xeon.
+/// engine and through a script's socket. A script takes about 9 on a 2 GHz Xeon.
 const BLOCKING: [f64; 2] = [4.0, 7.0];
 
 /// The seconds of each round in which a member that trains during exchanges takes no steps.

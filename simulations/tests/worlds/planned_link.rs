@@ -199,22 +199,6 @@ fn round_between(setup: Setup, from: u64, to: u64) -> (f64, World) {
 }
 
 #[test]
-#[ignore = "takes minutes; the long part `no-forecast` runs it"]
-fn without_a_forecast_a_session_has_half_the_rounds_or_more() {
-    let shares = [4, 16, 64].map(|peers| {
-        let [plain, planned] = [false, true].map(|has_forecast| {
-            let (setup, plan) = Job { has_forecast, ..Job::gpt2(peers) }.planned();
-            let (seconds, world) = round_between(setup, 360, 540);
-            assert_eq!(rounds(&world).last().unwrap().1.len(), plan.drawn as usize);
-            seconds
-        });
-        println!("{peers} peers: a round takes {plain:.1} s without a forecast, and {planned:.1} s with one");
-        planned / plain
-    });
-    assert!(shares.iter().all(|share| *share >= 0.5), "{shares:?}");
-}
-
-#[test]
 fn a_member_on_a_slower_link_does_not_slow_the_others_and_it_and_the_owner_are_warned() {
     let (equal, _) = Job::gpt2(5).planned();
     let (usual, _) = round_between(equal.clone(), 500, 700);

@@ -13,7 +13,7 @@ fn is_quick_to_draw(seed: &u64) -> bool {
     seed % 5 != 2
 }
 
-/// `./test long search` tries 20,000.
+/// `./test long search` tries 2,000 new ones.
 #[test]
 fn a_hundred_random_simulations_keep_every_invariant_and_finish() {
     let found = search(0..100, 2, &|_| {});

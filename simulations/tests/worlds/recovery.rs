@@ -129,7 +129,7 @@ fn a_member_keeps_its_state_when_a_restored_voter_has_forked_the_chain() {
     }
 }
 
-/// `./test long nights` measures a week of this.
+/// `simulations/studies/nights.toml` has a week of this.
 #[test]
 fn the_owner_votes_alone_while_the_candidates_are_switched_off() {
     let text = "name = 'x'\nmethod = 'auto'\ncommittee = 'elected'\ntokens = 400_000\nbatch = 2\n\

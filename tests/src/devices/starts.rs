@@ -1,5 +1,4 @@
 //! A start keeps to the memory budget, and tunes once. The stand-in computes nothing here, so a start ends at its self-test.
-//! `./test long gpu-start gpu-memory` trains larger models.
 
 use std::collections::BTreeSet;
 use std::process::Command;

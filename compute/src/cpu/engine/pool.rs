@@ -72,10 +72,6 @@ impl Pool {
         each: impl Fn(&mut W, T) + Sync,
     ) {
         let (Pool::Threads(pool), count @ 2..) = (self, workers.len()) else {
-            #[cfg(test)]
-            return self
-                .install(|| tasks::forecast::run(jobs, workers.len(), |job| each(&mut workers[0], job)));
-            #[cfg(not(test))]
             return self.install(|| jobs.for_each(|job| each(&mut workers[0], job)));
         };
         let (all_begun, workers, jobs) =

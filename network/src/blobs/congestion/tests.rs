@@ -90,10 +90,6 @@ fn grid(megabits: &[f64], rtts_ms: &[u64], queues_ms: &[u64]) -> Vec<Link> {
     paths.flat_map(|(rate, rtt)| queues_ms.iter().map(move |queue| link(rate, rtt, *queue, 0.0))).collect()
 }
 
-fn all_links() -> Vec<Link> {
-    grid(&[5.0, 20.0, 100.0], &[10, 40, 100, 300], &[5, 15, 30, 50, 200, 1000])
-}
-
 fn check_sharing(links: &[Link]) {
     let cases: Vec<_> = links.iter().flat_map(|link| [(*link, 0), (*link, 15)]).collect();
     check(&cases, |(link, node_from), start| {
@@ -141,16 +137,4 @@ fn cubic_returns_to_its_peak_after_k_seconds_of_sending_but_not_during_a_pause()
     let windows =
         [1, 2, 3, 100, 101, 102].map(|second| cubic.advance(start + Duration::from_secs(second), 1.0));
     assert!((windows[5] - 288.0).abs() < 1e-6, "{windows:?}");
-}
-
-#[test]
-#[ignore = "a long check"]
-fn every_link_is_shared_with_tcp() {
-    check_sharing(&all_links());
-}
-
-#[test]
-#[ignore = "a long check"]
-fn every_link_recovers_from_a_longer_route() {
-    check_detours(&all_links());
 }

@@ -105,7 +105,7 @@ fn run_cell(
     arguments.data.iter().try_for_each(|text| setup.set_text(text))?;
     let Some(known) = known else { return row.run_in(setup, progress) };
     let (session, fingerprint) = (setup.sealed_manifest().id(), row.fingerprint(setup.clone())?);
-    if let Some(outcome) = known.find(session, fingerprint) {
+    if let Some(outcome) = known.find(session, fingerprint)? {
         progress.add(arguments.tokens);
         return Ok(outcome);
     }
@@ -184,7 +184,7 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
     Ok(Some(Best { rate, outer, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
-/// The results in docs/research/benchmarks.md: the row, its loss, the tolerance of that loss, and its bytes per token.
+/// The expected results: the row, its loss, the tolerance of that loss, and its bytes per token.
 const PUBLISHED: [(&str, f64, f64, f64); 15] = [
     ("synchronous-adamw", 1.860, THREE_SEEDS, 4345.0),
     ("synchronous-muon", 1.627, THREE_SEEDS, 4345.0),

@@ -56,7 +56,7 @@ pub enum Table {
              {\"table\",\"cells\",\"reached\"}: the number of rows that have a reference, and how many \
              are at most 0.07 nats per byte above it. The whole table has 72 runs and takes about two hours \
              on one core. --check also requires the printed comparisons between rows, and the losses and \
-             bytes of docs/research/benchmarks.md. Another --model or --data has no bounds."
+             bytes that are recorded in the program. Another --model or --data has no bounds."
     )]
     Methods(methods::Arguments),
     /// CO2 and error feedback on handwritten digits

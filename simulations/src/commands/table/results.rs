@@ -28,6 +28,8 @@ pub(super) struct Run<O = Outcome> {
 pub(super) struct Results<O = Outcome> {
     file: File,
     runs: Vec<Run<O>>,
+    /// Whether a run that is missing or stale may be trained.
+    pub may_train: bool,
 }
 
 impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
@@ -51,20 +53,29 @@ impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
         if !text.is_empty() && !text.ends_with('\n') {
             writeln!(file)?;
         }
-        Ok(Results { file, runs })
+        Ok(Results { file, runs, may_train: true })
     }
 
     /// The outcome of a run with these settings, if it was trained as this program would train it.
-    pub fn find(&self, session: Hash, fingerprint: Hash) -> Option<O> {
-        let mut stored = self.runs.iter().filter(|run| run.session == session).peekable();
-        let Run { row, seed, .. } = *stored.peek()?;
-        let current = stored.find(|run| run.fingerprint == Some(fingerprint));
-        if current.is_none() {
+    ///
+    /// # Errors
+    /// There is none, and it may not be trained.
+    pub fn find(&self, session: Hash, fingerprint: Hash) -> Result<Option<O>, String> {
+        let mut stored = self.runs.iter().filter(|run| run.session == session);
+        if let Some(run) = stored.clone().find(|run| run.fingerprint == Some(fingerprint)) {
+            return Ok(Some(run.outcome.clone()));
+        }
+        if !self.may_train {
+            return Err("no stored run is current for these settings, this code and this type of CPU; \
+                        train it without --no-training"
+                .into());
+        }
+        if let Some(Run { row, seed, .. }) = stored.next() {
             eprintln!(
                 "{row}, seed {seed}: training again, because the stored run is from other code or another type of CPU"
             );
         }
-        current.map(|run| run.outcome.clone())
+        Ok(None)
     }
 
     pub fn add(&self, run: &Run<O>) -> io::Result<()> {
@@ -86,9 +97,12 @@ mod tests {
         let run =
             Run { row: "a".into(), model: "b".into(), seed: 1, outcome, session, fingerprint: Some(code) };
         Results::open(file.path()).unwrap().add(&run).unwrap();
-        let again = Results::open(file.path()).unwrap();
-        assert_eq!(again.find(session, code), Some(outcome));
-        assert_eq!((again.find(other, code), again.find(session, other)), (None, None));
+        let mut again = Results::open(file.path()).unwrap();
+        assert_eq!(again.find(session, code), Ok(Some(outcome)));
+        assert_eq!((again.find(other, code), again.find(session, other)), (Ok(None), Ok(None)));
+        again.may_train = false;
+        assert_eq!(again.find(session, code), Ok(Some(outcome)));
+        assert!(again.find(other, code).is_err() && again.find(session, other).is_err());
 
         std::fs::write(&file, "my notes").unwrap();
         assert!(Results::<Outcome>::open(file.path()).is_err());

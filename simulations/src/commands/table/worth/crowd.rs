@@ -56,7 +56,7 @@ impl Planned {
         let session =
             Hash::of(format!("{:?}", (self.plan.setup.manifest.id(), &self.row, values)).as_bytes());
         let fingerprint = fingerprint::of_crowd(&self.plan)?;
-        if let Some(Finished::Crowd(crowd)) = results.find(session, fingerprint) {
+        if let Some(Finished::Crowd(crowd)) = results.find(session, fingerprint)? {
             progress.add(task.tokens());
             return Ok(Crowd { estimate: self.estimate, ..crowd });
         }

@@ -76,6 +76,9 @@ pub struct Arguments {
     /// Keep the finished runs in this file, and reuse them unless the code now trains them differently
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
+    /// Fail instead of training a run that --results lacks, or that the code now trains differently
+    #[arg(long, requires = "results")]
+    no_training: bool,
     /// Tune the single machine only in runs of at most 1/2^N of the crowd's tokens; longer runs keep those settings
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..8))]
     tuning_halvings: u32,
@@ -136,7 +139,8 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
     let open = |path| Results::open(path).map_err(|error| failed(path, &error));
-    let results = arguments.results.as_deref().map(open).transpose()?;
+    let mut results = arguments.results.as_deref().map(open).transpose()?;
+    results.iter_mut().for_each(|results| results.may_train = !arguments.no_training);
     let mut curve = Curve::new(task, &choice, results.as_ref(), arguments.tuning_halvings);
     let tuned = if arguments.fine_tuning.from.is_some() { curve.tune()? } else { Offsets::default() };
     let progress = Progress::new(task.tokens() * (arguments.peers.len() * seeds.len()) as u64);

@@ -153,7 +153,7 @@ impl<'a> Curve<'a> {
             let session = driftless_protocol::Hash::of(format!("{settings:?}").as_bytes());
             let fingerprint = fingerprint::of_engine(&setup)?;
             if let Some(Finished::Single(outcome)) =
-                self.results.and_then(|results| results.find(session, fingerprint))
+                self.results.map_or(Ok(None), |results| results.find(session, fingerprint))?
             {
                 return Ok(outcome.loss);
             }
