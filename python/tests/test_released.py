@@ -122,7 +122,9 @@ def test_the_names_of_14da2612():
 
 
 def test_the_names_of_247f8582():
-    assert {"Metrics", "SimulatedPeer", "simulated_peer"} <= set(driftless.__all__) and hasattr(driftless.Peer, "metrics")
+    assert {"Metrics", "SimulatedPeer", "simulated_peer"} <= set(driftless.__all__) and hasattr(
+        driftless.Peer, "metrics"
+    )
     metrics = {"height", "sites", "samples", "loss", "accuracy", "named", "since_best"}
     assert metrics <= set(inspect.signature(driftless.Metrics).parameters)
     assert {"number", "count", "seed"} <= set(inspect.signature(driftless.SimulatedPeer).parameters)

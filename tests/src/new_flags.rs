@@ -442,6 +442,12 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
             "a429d90b4c176fe6be90d52292118a14bb577a67a5e2f4341627462658c3d38d",
             5.190_055_79,
         ),
+        (
+            "rules-7-planned-link",
+            "--stop-at 12000 --tokens 12000",
+            "8fe8e6089b22bed55aada589cae37e0339a13d329a2861276b9f71bdcd769369",
+            3.131_814_16,
+        ),
     ] {
         let (inputs, old) = (Inputs::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name));
         assert!(
@@ -456,11 +462,11 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
         let evaluated = inputs.run("D", "eval old --json").object();
         assert_eq!(evaluated["digest"], digest);
         assert!((evaluated["loss"].as_f64().unwrap() - loss).abs() < 1e-6, "{evaluated}");
-        let is_older_than_recovery = name != "rules-7-rollback";
+        let is_older_than_recovery = ["rules-6-table", "rules-7-text"].contains(&name);
         if is_older_than_recovery {
             let declined = inputs.print(&format!("--from old {end} --no-recovery")).done();
             assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
-        } else {
+        } else if name == "rules-7-rollback" {
             let best = "a622346d853bbb3471b74ad0b8ce176f50fefcd3363e71cb6b588558934e3d54";
             assert_eq!(inputs.run("D", "eval old --height 1 --json").object()["digest"], best);
             // The stored best state is that one, with a loss of 5.76.

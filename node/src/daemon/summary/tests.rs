@@ -36,7 +36,8 @@ fn the_file_is_bounded_and_survives_a_loss_that_is_not_finite() {
 fn the_folders_of_earlier_releases_are_summarized_as_a_replay_finds_them() {
     let dir = tempfile::tempdir().unwrap();
     let data = Folder::create(dir.path()).unwrap();
-    for name in ["rules-5-table", "rules-6-table", "rules-7-text", "rules-7-rollback"] {
+    for name in ["rules-5-table", "rules-6-table", "rules-7-text", "rules-7-rollback", "rules-7-planned-link"]
+    {
         let folder =
             SessionFolder::at(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name));
         let summary = Summary::load(&data, &folder).unwrap();
