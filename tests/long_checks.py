@@ -73,6 +73,8 @@ def settled_rounds(name: str, peers: int, minutes: int, skipped: int) -> tuple[f
         blocks = [[float(row[key]) for key in ("seconds", "tokens", "bytes_sent")] for row in csv.DictReader(file)]
     # Tokens are counted once in a round. A step has 8 of them, and takes 2 s.
     ends = [next(same) for tokens, same in itertools.groupby(blocks, lambda block: block[1]) if tokens]
+    if len(ends) <= skipped:
+        raise RuntimeError(f"only {len(ends)} rounds ended in {minutes} minutes, so they have become longer")
     seconds, tokens, sent = ((ends[-1][at] - ends[skipped - 1][at]) / (len(ends) - skipped) for at in range(3))
     return tokens / (4 * peers * seconds), 19_531_250 / tokens, sent
 

@@ -120,7 +120,7 @@ LARGE_SESSIONS = {
         "Of 64 peers with four fast links, 90% of the compute is counted, with the fast voters' codecs.",
         checks.billion_with_fast_links,
     ),
-    "billion-256": billion(256, 7),
+    "billion-256": billion(256, 13),
     "crowd": Part(
         "24 processes with an encoded mean stay within a tenth of their planned traffic, and survive a killed voter.",
         command("driftless-measure crowd", r"^a (\w+ \w+) {measured} kB per slot, planned {planned}"),
