@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use crate::Inputs;
+use crate::{Inputs, is_model_file};
 
 /// The number of symbolic links that Linux follows in one path.
 const MAX_LINKS: usize = 40;
@@ -21,9 +21,15 @@ impl OutputFile {
     /// The file at `path`, or the one that a symbolic link there points to.
     ///
     /// # Errors
-    /// The file is one of `inputs`.
+    /// The file is one of `inputs`, or a part of a model.
     pub fn new(path: &Path, inputs: &Inputs) -> io::Result<OutputFile> {
         inputs.check(path)?;
+        let has_content = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+        if has_content && path.file_name().and_then(|name| name.to_str()).is_some_and(is_model_file) {
+            return Err(io::Error::other(
+                "this would overwrite a part of a model; choose another output path",
+            ));
+        }
         let is_special = path.exists() && !path.is_file();
         Ok(match follow_links(path).filter(|_| !is_special) {
             Some(path) => OutputFile { path, in_place: false },

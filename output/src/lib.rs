@@ -1,7 +1,8 @@
 //! How the Driftless programs write their output. This crate is internal to them and has no stable API.
 //!
 //! Every file that a command writes for its user goes through [`OutputFile`] or [`OutputFolder`]. Both refuse to replace one of
-//! the command's [`Inputs`], and both leave the previous content in place if the command fails.
+//! the command's [`Inputs`], and both leave the previous content in place if the command fails. A file that the user names
+//! is replaced unless it is a part of a model. In a folder, only what Driftless has written is.
 //!
 //! ```
 //! use driftless_output::{Inputs, OutputFile};
@@ -20,18 +21,22 @@
 
 #![doc(hidden)]
 
+mod destination;
 mod file;
 mod folder;
 mod inputs;
+mod model;
 mod page;
 mod panics;
 #[cfg(all(test, unix))]
 mod tests;
 mod text;
 
+pub use destination::Destination;
 pub use file::{OutputFile, Stream};
 pub use folder::OutputFolder;
 pub use inputs::Inputs;
+pub use model::{ModelFolder, is_model_file};
 pub use page::{Cell, Page};
 pub use panics::caught;
 pub use text::{printable, without_formula};

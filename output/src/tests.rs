@@ -1,9 +1,11 @@
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{Inputs, OutputFile, OutputFolder};
+use super::destination::list;
+use super::{Inputs, ModelFolder, OutputFile, OutputFolder};
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap()
@@ -105,16 +107,105 @@ fn a_folder_changes_only_when_all_its_files_are_complete() {
 
     // The staging folder of a killed process.
     std::mem::forget(staged(&["half"], "killed"));
-    staged(&["weights", "stale", "notes"], "first").commit(&Inputs::default(), |_| false).unwrap();
+    staged(&["weights", "stale"], "first").commit(&Inputs::default(), |_| false).unwrap();
     assert_eq!(names(parent.path()), ["model"]);
+    fs::write(path.join("notes"), "mine").unwrap();
 
     for input in ["weights", "stale"] {
         let inputs = Inputs::new([path.join(input)]);
-        assert!(staged(&["config", "weights"], "refused").commit(&inputs, |name| name == "stale").is_err());
-        assert_eq!(names(&path), ["notes", "stale", "weights"]);
+        assert!(staged(&["config", "weights"], "refused").commit(&inputs, |_| false).is_err());
+        assert_eq!(names(&path), [".driftless-files", "notes", "stale", "weights"]);
         assert_eq!(read(path.join("weights")), "first");
     }
-    staged(&["weights"], "second").commit(&Inputs::default(), |name| name != "notes").unwrap();
-    assert_eq!(names(&path), ["notes", "weights"]);
+    staged(&["weights"], "second").commit(&Inputs::default(), |_| false).unwrap();
+    assert_eq!(names(&path), [".driftless-files", "notes", "weights"]);
     assert_eq!(read(path.join("weights")), "second");
+}
+
+/// The files of a complete model, a sharded one, an adapter, a tabular model and a script's weights.
+const RESULTS: [&[&str]; 5] = [
+    &[
+        "model.safetensors",
+        "config.json",
+        "tokenizer.json",
+        "README.md",
+        "LICENSE",
+        "additional_chat_templates/a.jinja",
+    ],
+    &["model-00001-of-00001.safetensors", "model.safetensors.index.json", "config.json", "README.md"],
+    &["adapter_model.safetensors", "adapter_config.json", "tokenizer.json", "README.md"],
+    &["model.onnx", "model.safetensors", "model.json", "README.md"],
+    &["model.safetensors"],
+];
+
+fn put(folder: &Path, name: &str, text: &str) {
+    fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
+    fs::write(folder.join(name), text).unwrap();
+}
+
+fn save(path: &Path, files: &[&str], text: &str) -> std::io::Result<Vec<PathBuf>> {
+    let folder = ModelFolder::new(path, Inputs::default())?;
+    files.iter().for_each(|name| put(folder.staging(), name, text));
+    folder.commit()
+}
+
+#[test]
+fn in_any_order_of_results_and_edits_the_users_files_stay_and_no_two_results_mix() {
+    let contents = |path: &Path| -> BTreeMap<String, String> {
+        list(path).unwrap().into_iter().map(|name| (name.clone(), read(path.join(name)))).collect()
+    };
+    let all = [RESULTS.concat(), vec!["notes.txt", "data/rows.csv", "model.safetensors.bak"]].concat();
+    let mut outcomes = [0; 2];
+    for seed in 0..60_u8 {
+        let (parent, mut mine) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+        let path = parent.path().join("model");
+        for (step, draw) in
+            blake3::hash(&[seed]).as_bytes()[..8].iter().map(|byte| usize::from(*byte)).enumerate()
+        {
+            let (text, before) = (step.to_string(), contents(&path));
+            if draw % 4 == 0 {
+                put(&path, all[draw / 4 % all.len()], &text);
+                mine.insert(all[draw / 4 % all.len()].to_owned(), text);
+                continue;
+            }
+            let files = RESULTS[draw / 4 % RESULTS.len()];
+            let is_saved = save(&path, files, &text).is_ok();
+            let mut expected: BTreeMap<_, _> =
+                files.iter().map(|name| (name.to_string(), text.clone())).collect();
+            expected.extend(mine.clone());
+            assert_eq!(contents(&path), if is_saved { expected } else { before }, "seed {seed}");
+            let has = |part: &str| mine.keys().any(|name| name.contains(part) && !name.ends_with(".bak"));
+            let has_weights = has("model") || has("adapter_");
+            assert!(if is_saved { !has_weights } else { has_weights || has(".j") }, "seed {seed}");
+            outcomes[usize::from(is_saved)] += 1;
+        }
+    }
+    assert!(outcomes.iter().all(|count| *count > 50), "{outcomes:?}");
+}
+
+#[test]
+fn an_export_of_an_earlier_release_is_replaced_unless_its_weights_are_newer_than_its_card() {
+    for (age, is_replaced) in [(100, true), (300, false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let card = "<!-- `driftless export` writes this file anew as long as this line is in it. -->";
+        for (name, text, seconds) in [("model.safetensors", "old", age), ("README.md", card, 200)] {
+            put(folder.path(), name, text);
+            let file = fs::File::options().write(true).open(folder.path().join(name)).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds)).unwrap();
+        }
+        assert_eq!(save(folder.path(), RESULTS[2], "new").is_ok(), is_replaced);
+        assert_eq!(folder.path().join("model.safetensors").exists(), !is_replaced);
+    }
+}
+
+#[test]
+fn a_record_gives_no_right_to_files_outside_its_folder() {
+    let parent = tempfile::tempdir().unwrap();
+    let (path, hash) = (parent.path().join("model"), blake3::hash(b"mine"));
+    put(parent.path(), "other/file", "mine");
+    put(&path, ".driftless-files", &format!("{hash}  ../other/file\n{hash}  link/file\n"));
+    symlink("../other", path.join("link")).unwrap();
+    save(&path, RESULTS[4], "new").unwrap();
+    assert_eq!(read(parent.path().join("other/file")), "mine");
+    assert!(OutputFile::new(&path.join("model.safetensors"), &Inputs::default()).is_err());
 }

@@ -44,6 +44,7 @@ def _parser() -> argparse.ArgumentParser:
     tune.add_argument("--from", dest="model", required=True, help="a folder, or a name on the Hugging Face Hub")
     tune.add_argument("--data", nargs="+", required=True, metavar="FILE", help="as for `driftless new`")
     tune.add_argument("--column", help="as for `driftless new`")
+    tune.add_argument("--validation", metavar="SIZE|FILE", help="as for `driftless new`")
     tune.add_argument("--lora", type=int, nargs="?", const=16, metavar="RANK", help="train adapters [default: 16]")
     tune.add_argument("--base-bits", type=int, choices=[4, 8], help="with --lora, quantize the frozen matrices")
     tune.add_argument("--adapters", action="store_true", help="with --lora, save the adapter instead of merging it")

@@ -17,7 +17,7 @@ from peft import LoraConfig, get_peft_model
 from driftless import _adapters, _saving
 from driftless._errors import DriftlessError, logger
 from driftless._memory import Budget
-from driftless._opening import script_folder
+from driftless._opening import options_of, script_folder
 from driftless._peer import Peer, create, join
 from driftless._pretrained import OWN_SCRIPT, Pretrained, freeze_other_modalities
 from driftless._program import error_in, flags, program
@@ -40,20 +40,28 @@ class _Dataset(NamedTuple):
     has_answers: bool
     # The token with which the chat template ends an answer.
     end_token: int | None
+    # The value of --validation that gives this split, unless the dataset has one of its own.
+    held_out: str | None
 
 
-def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context: int) -> Iterator[dict[str, Any]]:
+def _as_flag(held_out: dict[str, float] | None) -> str:
+    """The value of --validation for the manifest's extension."""
+    return str(next(iter(held_out.values()))) if held_out else "last"
+
+
+def _samples(arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None) -> Iterator[dict[str, Any]]:
     """The samples as the program reads and tokenizes them. Its notes go to the terminal."""
     with (
         tempfile.TemporaryDirectory() as folder,
         tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as notes,
     ):
-        tokenizer.save_pretrained(folder)
-        config.save_pretrained(folder)
+        base.tokenizer.save_pretrained(folder)
+        base.config.save_pretrained(folder)
         if not any(Path(folder, name).exists() for name in ("tokenizer.json", "merges.txt")):
             raise DriftlessError(f"transformers cannot save this model's tokenizer as a tokenizer.json. {OWN_SCRIPT}")
         options = {"dir": arguments.dir, "from": folder, "context": context, "column": arguments.column}
-        command = [program(), "--json", "preview", "--tokens", *flags({**options, "data": arguments.data})]
+        options |= {"data": arguments.data, "validation": validation}
+        command = [program(), "--json", "preview", "--tokens", *flags(options)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=notes) as preview:
             yield from (event for event in map(json.loads, preview.stdout or []) if event.get("event") == "tokens")
         notes.seek(0)
@@ -65,9 +73,10 @@ def _samples(arguments: argparse.Namespace, tokenizer: Any, config: Any, context
 def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
     answers: list[list[torch.Tensor]] = [[], []]
     documents: list[list[torch.Tensor]] = [[], []]
-    end_token = None
+    end_token = held_out = None
     for sample in samples:
         end_token = sample.get("end_token")
+        held_out = None if sample["has_own_split"] else _as_flag(sample["held_out"])
         # The flag of a token that is not learned becomes its sign.
         tokens = torch.tensor(sample["tokens"]).to(torch.int32)
         (documents if sample["is_document"] else answers)[sample["is_validation"]].append(tokens)
@@ -76,10 +85,12 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
         windows = torch.cat(joined).split(context) if joined else ()
         splits.append([one for one in (*(one[:context] for one in whole), *windows) if (one[1:] >= 0).any()])
     training, validation = splits
-    if not validation:
+    if not validation and held_out in (None, "last"):
         kept = len(training) - len(training) // 10
         training, validation = training[:kept], training[kept:]
-    return _Dataset(training, validation, bool(answers[0]), end_token)
+    if not training:
+        raise DriftlessError(f"the dataset has nothing to learn within {context} tokens; check it, or raise --context")
+    return _Dataset(training, validation, bool(answers[0]), end_token, held_out)
 
 
 def _batch(samples: list[torch.Tensor]) -> Sequences:
@@ -138,7 +149,7 @@ class _Trainer:
     def __init__(
         self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, is_whole: bool
     ) -> None:
-        self._arguments, self._data, self._device = arguments, data, settings.device
+        self._arguments, self.data, self._device = arguments, data, settings.device
         # Frozen weights may keep their precision, which is slow on most CPUs.
         is_narrow = arguments.lora and self._device.type != "cpu"
         self.model = base.load("auto" if is_narrow or arguments.base_bits else torch.float32, is_whole)
@@ -159,7 +170,7 @@ class _Trainer:
         rank, choices = self._arguments.lora, dict[str, Any]()
         if is_whole and (layers := _adapters.unadapted_layers(self.model)):
             choices["exclude_modules"] = layers
-        if is_whole and (rows := _adapters.untrained_rows(self.model, base.tokenizer, self._data.end_token)):
+        if is_whole and (rows := _adapters.untrained_rows(self.model, base.tokenizer, self.data.end_token)):
             choices["trainable_token_indices"] = rows
             tokens = base.tokenizer.convert_ids_to_tokens(next(iter(rows.values())))
             print(f"the model has not learned its chat template, so the rows of {tokens} are trained too")
@@ -174,26 +185,27 @@ class _Trainer:
 
     def validate(self, when: str) -> None:
         try:
-            _validate(self.model, self._steps, self._data.validation, when)
-            if self._steps.sees_later_tokens(self._data.training[0][:_PROBED].long() % _UNLEARNED):
+            _validate(self.model, self._steps, self.data.validation, when)
+            if self._steps.sees_later_tokens(self.data.training[0][:_PROBED].long() % _UNLEARNED):
                 reason = "this model sees the tokens that it should predict, so its loss and the result are meaningless"
                 logger.warning("warning: %s. %s", reason, OWN_SCRIPT)
         except (AttributeError, NotImplementedError, TypeError, ValueError) as error:
             raise DriftlessError(f"this model cannot run on text alone ({error}). {OWN_SCRIPT}") from error
 
     def open(self, options: dict[str, Any]) -> Peer:
-        arguments, data, options = self._arguments, self._data, {**options, "dir": self._arguments.dir}
+        arguments, data, options = self._arguments, self.data, {**options, "dir": self._arguments.dir}
         if arguments.join:
             return join(arguments.join, self.model, self._optimizer, **options)
         options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
+        options["validation"] = None if data.held_out == "last" else data.held_out
         return create(arguments.name, self.model, self._optimizer, dataset_size=len(data.training), **options)
 
     def train(self, peer: Peer) -> None:
         self.model.train()
         if description := peer._member.description:
-            budget, longest = Budget(self._device, description.get("memory")), max(map(len, self._data.training))
+            budget, longest = Budget(self._device, description.get("memory")), max(map(len, self.data.training))
             self._steps.fit(budget, [self._optimizer], longest - 1, peer.batch_size)
-        for batch in peer.batches(self._data.training, collate_fn=_batch):
+        for batch in peer.batches(self.data.training, collate_fn=_batch):
             self._optimizer.param_groups[0]["lr"] = self._peak * _rate(peer.progress)
             peer.step(self._steps.take(batch, [self._optimizer], clip=1.0))
 
@@ -218,11 +230,17 @@ def _open(
     raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
 
 
+def _stored_validation(arguments: argparse.Namespace) -> str | None:
+    """A session of an earlier release has held out the last tenth."""
+    before = None if arguments.join else options_of(arguments.dir, arguments.name)
+    return "last" if before is not None and "validation" not in before else None
+
+
 def _output_folder(arguments: argparse.Namespace) -> Path:
     out = Path(arguments.out or f"{arguments.name or 'finetuned'}-{'adapter' if arguments.adapters else 'model'}")
     if out.exists() and not arguments.out:
         raise DriftlessError(f"{out} exists; name it with --out to replace its model, or name another folder")
-    _saving.check_folder(out, arguments.adapters)
+    _saving.check_folder(out, arguments.model)
     return out
 
 
@@ -234,11 +252,16 @@ def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, An
     _check_memory(arguments, base, settings.device)
     positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
     context = arguments.context or min(positions, _LONGEST_CONTEXT)
-    data = _dataset(_samples(arguments, base.tokenizer, base.config, context), context)
-    if not data.training:
-        raise DriftlessError(f"the dataset has nothing to learn within {context} tokens; check it, or raise --context")
+    data = _dataset(_samples(arguments, base, context, arguments.validation or _stored_validation(arguments)), context)
     trainer, peer = _open(arguments, settings, base, data, options)
     with peer:
+        # A joiner learns only now what the session holds out. A site's own choice concerns no other.
+        description = peer._member.description
+        is_own_choice = arguments.validation and description and description["samples"] is None
+        if description and not is_own_choice and data.held_out not in (None, _as_flag(description.get("validation"))):
+            print("the session has another validation set, so the dataset is read again")
+            held_out = _as_flag(description.get("validation"))
+            data = trainer.data = _dataset(_samples(arguments, base, context, held_out), context)
         if not base.is_whole(trainer.model):
             logger.warning("warning: an earlier release has created this session, so it has only the language model")
         if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):

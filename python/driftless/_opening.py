@@ -163,6 +163,15 @@ def script_folder(node: Node) -> Path:
     return node.folder / "sessions" / node.session / "trainer"
 
 
+def options_of(folder: str | None, name: str) -> dict[str, Any] | None:
+    """The options with which the session of this name was created, if it exists."""
+    node = Node(folder, name)
+    if name not in node.ids:
+        return None
+    node.session = node.ids[name]
+    return _stored_options(node)
+
+
 def _options_path(node: Node) -> Path:
     return script_folder(node) / "options.json"
 

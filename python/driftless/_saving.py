@@ -4,6 +4,7 @@ import copy
 import os
 import re
 import shutil
+import subprocess
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -15,20 +16,27 @@ from safetensors import SafetensorError, safe_open
 from driftless import _companions
 from driftless._adapters import merged
 from driftless._companions import LICENCES, OF_PROCESSOR, OF_TOKENIZER
-from driftless._errors import DriftlessError, logger
+from driftless._errors import DriftlessError
 from driftless._pretrained import Pretrained, stop_tokens
+from driftless._program import error_in, flags, program
 
 _INDEX = "model.safetensors.index.json"
-_WEIGHTS = ["model.safetensors", "model-*-of-*.safetensors", _INDEX, "adapter_config.json", "adapter_model.safetensors"]
 
 
-def check_folder(out: Path, is_adapter: bool) -> None:
+def check_folder(out: Path, base: str) -> None:
     """Fails before the training if its result could not be saved there."""
     nearest = next(one for one in (out, *out.absolute().parents) if one.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK):
         raise DriftlessError(f"cannot write to {out}; name another folder with --out")
-    if is_adapter and (out / "config.json").exists():
-        raise DriftlessError(f"{out} has a model, to which transformers would apply the adapter; choose another --out")
+    _place({"out": out, "base": base})
+
+
+def _place(options: dict[str, Any]) -> None:
+    """The program decides which files a result may replace."""
+    done = subprocess.run([program(), "__place", *flags(options)], capture_output=True, text=True, errors="replace")
+    if done.returncode != 0:
+        raise DriftlessError(error_in(done.stderr) or done.stderr)
+    print(done.stderr, end="", flush=True)
 
 
 def stop_at(token: int, model: Any, tokenizer: Any) -> None:
@@ -62,10 +70,6 @@ def prepare_exports(model: Any, base: Pretrained, folder: Path) -> None:
         elif all(one.requires_grad for one in model.parameters()):
             # Otherwise an export may lack the frozen tensors, which transformers would replace by random ones.
             model.config.save_pretrained(staging)
-            fields = _companions.read(staging / "config.json")
-            # `export` overwrites no model that has this field.
-            fields.pop("transformers_version", None)
-            _companions.write(staging / "config.json", fields)
         _companions.remove_local_paths(staging)
         shutil.rmtree(folder / staging.name, ignore_errors=True)
         staging.rename(folder / staging.name)
@@ -76,9 +80,9 @@ def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
     try:
         out.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=out, prefix=".") as scratch:
-            staging = Path(scratch)
+            staging = Path(scratch, "model")
             if is_adapter:
-                model.save_pretrained(scratch, save_embedding_layers=False)
+                model.save_pretrained(str(staging), save_embedding_layers=False)
                 # PEFT's model card is an empty form.
                 (staging / "README.md").unlink(missing_ok=True)
             else:
@@ -86,8 +90,8 @@ def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
                 _write_model(model, base, staging)
             _write_companions(model, base, staging)
             _companions.remove_local_paths(staging)
-            _replace(out, staging)
-    except (OSError, SafetensorError) as error:
+            _place({"from": staging, "out": out, "base": base.folder})
+    except (DriftlessError, OSError, SafetensorError) as error:
         raise DriftlessError(f"cannot save to {out}: {error}. The same command saves it, with any --out") from error
 
 
@@ -127,19 +131,3 @@ def _write_companions(model: Any, base: Pretrained, folder: Path) -> None:
         if (eos["content"] if isinstance(eos, dict) else eos) != tokenizer.eos_token:
             _companions.write(special, fields | {"eos_token": tokenizer.eos_token})
     model.generation_config.to_json_file(folder / "generation_config.json")
-
-
-def _replace(out: Path, staging: Path) -> None:
-    """Moves the new files into place, and removes those of an earlier model that could be mistaken for this one's."""
-    has_model = any(any(out.glob(pattern)) for pattern in _WEIGHTS)
-    stale = {one for pattern in (*_WEIGHTS, *OF_TOKENIZER, *OF_PROCESSOR) for one in out.glob(pattern) if has_model}
-    for path in [one for one in staging.rglob("*") if one.is_file()]:
-        target = out / path.relative_to(staging)
-        stale.discard(target)
-        if path.name not in LICENCES or not target.exists():
-            target.parent.mkdir(exist_ok=True)
-            path.replace(target)
-        elif target.read_bytes() != path.read_bytes():
-            logger.warning("%s is kept, but differs from the base model's", target)
-    for path in stale:
-        path.unlink()

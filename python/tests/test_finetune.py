@@ -81,7 +81,8 @@ def test_two_peers_fine_tune_a_whole_model_with_the_printed_commands(kind, flags
     refused = subprocess.run([*new, "--learning-rate=0.01", *flags.split()], capture_output=True, text=True)
     create, join = (shlex.split(line)[3:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
 
-    creator = lines_of(*create, "--start-with", 2)
+    # The joiner learns the validation set from the session.
+    creator = lines_of(*create, "--start-with", 2, *["--validation", "5%"] * bool(flags))
     join[join.index("INVITATION")] = next(line for line in creator if line.startswith("invitation: ")).split()[1]
     joiner = lines_of(*join, "--dir", folders[1], "--out", "theirs", *["--adapters"] * bool(flags))
     for peer in (joiner, creator):
@@ -129,15 +130,9 @@ def test_a_session_of_an_earlier_release_resumes_with_its_tensors(folders, caplo
 @pytest.mark.parametrize(("bits", "error"), [(4, 0.152), pytest.param(8, 1 / 253, marks=pytest.mark.long)])
 def test_a_quantized_base_is_merged_and_replaces_an_earlier_result(bits, error, folders):
     save_base("granite", BASE)
-    Path("out").mkdir()
-    stale, kept = ["adapter_config.json", "model-00001-of-00002.safetensors", "tokenizer.model"], ["notes.txt"]
-    for name in stale + kept:
-        Path("out", name).touch()
-    assert alone(folders[0], f"--lora --base-bits {bits} --learning-rate 1e-12 --out out") == 0
-    assert [name for name in stale + kept if Path("out", name).exists()] == kept
-    Path("out/notes.txt").unlink()
-    export = subprocess.run(["driftless", "export", "--dir", folders[0], "--out=out"], capture_output=True, text=True)
-    assert "would damage the complete model" in export.stderr
+    flags = f"--lora --base-bits {bits} --learning-rate 1e-12 --out out"
+    assert alone(folders[0], f"{flags} --adapters") == alone(folders[0], flags) == 0
+    assert not Path("out/adapter_config.json").exists()
     before, after = (weights(one)["model.layers.0.mlp.up_proj.weight"].view(-1, 64) for one in (BASE, "out"))
     assert error / 2 < ((after - before).abs() / before.abs().amax(1, keepdim=True)).max() <= error
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use driftless_compute::{Muon, huggingface};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{Held, Manifest, Optimizer};
+use driftless_protocol::agreed::manifest::{Held, HeldOut, Manifest, Optimizer};
 use driftless_protocol::model::Model;
 use driftless_shapes::{adamw_of, shape_of};
 use serde::Serialize;
@@ -35,6 +35,8 @@ pub struct Description {
     stop_at: Option<u64>,
     /// The metric that chooses the best state, if that is not the loss.
     best_metric: Option<String>,
+    /// What `finetune` holds out of its dataset, if that is not the last tenth.
+    validation: Option<HeldOut>,
     /// Whether the node may ask for gradients, and send their correction.
     drift_correction: bool,
     /// The session's values that a script's flat parameters lack.
@@ -76,6 +78,7 @@ impl Description {
             epoch_samples: manifest.extensions().epoch_samples,
             stop_at: manifest.stop_at,
             best_metric: manifest.extensions().best_metric,
+            validation: manifest.extensions().validation,
             drift_correction: manifest.gradients().is_some(),
             added: manifest.added_values(),
             table,

@@ -51,7 +51,12 @@ pub fn plain_of(
     let into = unused_path(path, "txt", folder);
     let failed = |error| TableError::io(&into, error);
     std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut out = Texts { out: BufWriter::new(File::create(&into).map_err(failed)?), forms, has_chats: None };
+    let mut out = Texts {
+        out: BufWriter::new(File::create(&into).map_err(failed)?),
+        forms,
+        has_chats: None,
+        is_ended: false,
+    };
     for (file, _) in files.iter().filter(|(_, split)| *split == Split::Training) {
         Source::open(file)?.read(columns, contents, &mut |example| out.add(example))?;
     }
@@ -80,6 +85,8 @@ struct Texts<'b, W> {
     forms: &'b Forms<'b>,
     /// Whether the examples are chats, once there is one.
     has_chats: Option<bool>,
+    /// Whether the last document ends with the token that separates documents.
+    is_ended: bool,
 }
 
 impl<W: Write> Texts<'_, W> {
@@ -95,7 +102,9 @@ impl<W: Write> Texts<'_, W> {
         let chat;
         let pieces = match example {
             Example::Document { text, begins, .. } => {
-                [if begins && !is_first { self.forms.between } else { "" }, text]
+                let between = self.forms.between;
+                let was_ended = std::mem::replace(&mut self.is_ended, text.trim_end().ends_with(between));
+                [if begins && !is_first && !was_ended { between } else { "" }, text]
             }
             Example::Completion(..) => {
                 return no(

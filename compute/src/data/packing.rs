@@ -79,11 +79,12 @@ impl Packed {
     ) -> Result<Packed, DataError> {
         let files =
             paths.iter().map(|path| TokenFile::open(path, tokenizer)).collect::<Result<Vec<_>, _>>()?;
-        let (mut by_file, mut validation) = (Vec::new(), Vec::new());
+        let (mut by_file, mut validation, mut is_split) = (Vec::new(), Vec::new(), false);
         for (number, file) in files.iter().enumerate() {
             let mut training = Vec::new();
             file.records(|record| {
                 let is_held_out = record.is_validation || purpose == Purpose::Evaluation;
+                is_split |= record.is_training && !is_held_out;
                 let into = if is_held_out { &mut validation } else { &mut training };
                 into.extend(
                     cut(file, &record, context).into_iter().map(|words| Sequence { file: number, words }),
@@ -91,11 +92,11 @@ impl Packed {
             })?;
             by_file.push(training);
         }
-        if validation.is_empty() {
+        if validation.is_empty() && !is_split {
             validation = hold_out(&mut by_file);
         }
         let training = by_file.concat();
-        if validation.is_empty() || (training.is_empty() && purpose == Purpose::Training) {
+        if (validation.is_empty() && !is_split) || (training.is_empty() && purpose == Purpose::Training) {
             let reason = format!(
                 "the dataset is too small: at least one sample for training and one for validation must have a token \
                  to learn within the context length of {context}"

@@ -153,7 +153,7 @@ impl Data {
         }
     }
 
-    /// Validation samples, at least 1: windows of texts, or rows.
+    /// Validation samples: windows of texts, or rows. There is at least one, unless a session was created without any.
     #[must_use]
     pub fn validation_samples(&self) -> u64 {
         match self {

@@ -102,7 +102,7 @@ impl<'a> Encoder<'a> {
     /// Fails if the tokenizer does.
     pub fn document(&self, text: &str, begins: bool, ends: bool) -> Result<Sample, DataError> {
         let mut sample = Sample { is_document: true, ..Sample::default() };
-        if begins {
+        if begins && !text.starts_with(&self.begin.0) {
             sample.push(&self.begin.0, &self.begin.1, false);
         }
         let (mut start, mut continues) = (0, !begins);
@@ -136,7 +136,9 @@ impl<'a> Encoder<'a> {
     /// Fails if the tokenizer does.
     pub fn completion(&self, prompt: &str, completion: &str) -> Result<Sample, DataError> {
         let mut sample = Sample::default();
-        sample.push(&self.begin.0, &self.begin.1, false);
+        if !prompt.starts_with(&self.begin.0) {
+            sample.push(&self.begin.0, &self.begin.1, false);
+        }
         let learned = prompt.len()..prompt.len() + completion.len();
         self.append(&mut sample, &format!("{prompt}{completion}"), &[learned])?;
         if !self.is_ended(&sample) {
@@ -145,7 +147,7 @@ impl<'a> Encoder<'a> {
         Ok(sample)
     }
 
-    /// A conversation as its template rendered it, with the byte ranges that are learned.
+    /// A conversation as its template rendered it, with the byte ranges that are learned, in ascending order.
     ///
     /// # Errors
     /// Fails if the tokenizer does.
@@ -156,7 +158,8 @@ impl<'a> Encoder<'a> {
 
     /// Whether the dataset's own text already ends with the end token.
     fn is_ended(&self, sample: &Sample) -> bool {
-        self.tokenizer.is_some() && sample.tokens.ends_with(&self.end.1)
+        self.tokenizer.is_some()
+            && (sample.tokens.ends_with(&self.end.1) || sample.text.trim_end().ends_with(&self.end.0))
     }
 
     /// Tokenizes a text at once. A token is learned if any of its bytes is.
@@ -171,7 +174,9 @@ impl<'a> Encoder<'a> {
         for (id, place) in tokens {
             // Offsets may leave out a token's white space.
             let start = if place.is_empty() { before.min(place.start) } else { place.start };
-            let is_learned = learned.iter().any(|span| start < span.end && place.end > span.start);
+            let is_learned = learned
+                .get(learned.partition_point(|span| span.end <= start))
+                .is_some_and(|span| place.end > span.start);
             sample.tokens.push(if is_learned { id } else { id | UNLEARNED });
             sample.ends.push(sample.text.len() + text.ceil_char_boundary(place.end));
             before = place.end;

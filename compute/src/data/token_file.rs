@@ -19,8 +19,10 @@ const HEADER: usize = 12;
 
 /// The flag of a document, which may be cut into several sequences.
 const DOCUMENT: u32 = 1;
-/// The flag of a sample from the dataset's own validation split.
+/// The flag of a sample of the validation set.
 const VALIDATION: u32 = 2;
+/// The flag of a sample that is trained on even if the dataset has no validation samples.
+const TRAINING: u32 = 4;
 
 /// Whether this is a token file.
 #[must_use]
@@ -39,6 +41,8 @@ fn hash_of(tokenizer: Option<&Tokenizer>) -> [u8; 32] {
 #[derive(Debug)]
 pub struct Writer {
     file: BufWriter<File>,
+    /// The flag of the samples that are not for validation.
+    others: u32,
     path: PathBuf,
 }
 
@@ -51,7 +55,13 @@ impl Writer {
         let failed = |error| io_error(path, error);
         let mut file = BufWriter::new(File::create(path).map_err(failed)?);
         file.write_all(&[&MAGIC[..], &hash_of(tokenizer)].concat()).map_err(failed)?;
-        Ok(Writer { file, path: path.into() })
+        Ok(Writer { file, others: 0, path: path.into() })
+    }
+
+    /// Holds out no other samples than those that are added for validation. Such a file needs the extension `validation`.
+    #[must_use]
+    pub fn with_final_split(self) -> Writer {
+        Writer { others: TRAINING, ..self }
     }
 
     /// Appends a sample.
@@ -59,7 +69,8 @@ impl Writer {
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn add(&mut self, sample: &Sample, is_validation: bool) -> std::io::Result<()> {
-        let flags = u32::from(sample.is_document()) * DOCUMENT + u32::from(is_validation) * VALIDATION;
+        let flags =
+            u32::from(sample.is_document()) * DOCUMENT + if is_validation { VALIDATION } else { self.others };
         let count = u32::try_from(sample.tokens().len()).map_err(std::io::Error::other)?;
         let head = [flags, count];
         head.iter().chain(sample.tokens()).try_for_each(|word| self.file.write_all(&word.to_le_bytes()))
@@ -81,6 +92,8 @@ pub(super) struct Record {
     pub(super) words: Range<usize>,
     pub(super) is_document: bool,
     pub(super) is_validation: bool,
+    /// Whether it must not be held out.
+    pub(super) is_training: bool,
 }
 
 /// A memory-mapped token file.
@@ -127,12 +140,12 @@ impl TokenFile {
         while let Some(head) = words[at..].first_chunk::<2>() {
             let [flags, count] = head.map(u32::from_le_bytes);
             let start = at + 2;
-            if flags > (DOCUMENT | VALIDATION) || count as usize > words.len() - start {
+            if flags > (DOCUMENT | TRAINING) || count as usize > words.len() - start {
                 return Err(damaged());
             }
             at = start + count as usize;
             let (is_document, is_validation) = (flags & DOCUMENT != 0, flags & VALIDATION != 0);
-            each(Record { words: start..at, is_document, is_validation });
+            each(Record { words: start..at, is_document, is_validation, is_training: flags & TRAINING != 0 });
             if 4 * (at - released) > RESIDENT {
                 self.release();
                 released = at;

@@ -25,7 +25,7 @@ pub struct Evaluation {
 pub fn evaluate(engine: &mut Engine, data: &Data, most: Option<u64>) -> Result<Evaluation, EngineError> {
     data.check(engine.shape())?;
     let all = data.validation_samples();
-    let count = most.map_or(all, |most| most.clamp(1, all));
+    let count = most.map_or(all, |most| most.max(1).min(all));
     let mut sample_buffer = data.sample_buffer();
     let (mut total, mut done) = (Score::default(), 0);
     while done < count {

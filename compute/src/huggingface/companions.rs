@@ -145,6 +145,23 @@ impl Companions {
         })
     }
 
+    /// The fields of `tokenizer_config.json`, and the special tokens that `transformers` prefers to its own.
+    pub(super) fn tokenizer_settings(&self) -> Value {
+        let fields =
+            |name: &str| self.files.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
+        let mut settings = fields(TOKENIZER_CONFIG);
+        if !settings.contains_key("added_tokens_decoder") {
+            settings.extend(fields("special_tokens_map.json"));
+        }
+        settings.into()
+    }
+
+    /// Has exports get this `tokenizer.json` instead of the session's, which was adapted from it.
+    #[doc(hidden)]
+    pub fn set_exported_tokenizer(&mut self, path: &Path) {
+        self.copies.add_tokenizer(path);
+    }
+
     /// The template for conversations with tools, if the model has a separate one.
     pub(super) fn tool_template(&self) -> Option<&str> {
         let all = self.files.get(TOKENIZER_CONFIG)?.get("chat_template")?.as_array()?;

@@ -44,6 +44,15 @@ impl std::fmt::Debug for MappedModel {
 }
 
 impl MappedModel {
+    /// How its matrices are quantized, if they are.
+    #[must_use]
+    pub fn quantization(&self) -> Option<Quantization> {
+        self.shape().tensors().iter().find_map(|tensor| match self.packing(tensor.range()) {
+            Packing::Quantized(codes) => Some(codes),
+            _ => None,
+        })
+    }
+
     /// Maps the model in a folder.
     ///
     /// # Errors

@@ -13,13 +13,14 @@ mod fused;
 mod import;
 mod mapped;
 mod peft;
+mod pipeline;
 mod untrained;
 mod vocabulary;
 mod weights;
 
 pub use chat::ChatTemplate;
 #[doc(hidden)]
-pub use chat::{Omission, Rendered};
+pub use chat::{Findings, Omission, Rendered};
 pub use companions::Companions;
 #[doc(hidden)]
 pub use companions::{is_licence, is_vocabulary};
@@ -43,6 +44,8 @@ pub use mapped::MappedModel;
 pub use peft::export_adapters;
 #[doc(hidden)]
 pub use peft::export_adapters_and_rows;
+#[doc(hidden)]
+pub use pipeline::as_in_transformers;
 #[doc(hidden)]
 pub use vocabulary::find_tokenizer;
 pub use weights::listed_weights;

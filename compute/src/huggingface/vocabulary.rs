@@ -10,6 +10,8 @@ use super::file;
 use super::{CONFIG, Imported, TOKENIZER};
 use crate::data::MAX_TOKENIZER_BYTES;
 
+const END_OF_TEXT: &str = "<|endoftext|>";
+
 impl Imported {
     /// If `directory` has only a vocabulary and merges, writes a tokenizer for them into the folder `into` and uses
     /// it.
@@ -58,7 +60,7 @@ fn convert(directory: &Path, into: &Path) -> Result<Option<PathBuf>, HuggingFace
 }
 
 /// A JSON file of the folder, or `null` if there is none.
-fn optional_json(directory: &Path, name: &str) -> Result<Value, HuggingFaceError> {
+pub(super) fn optional_json(directory: &Path, name: &str) -> Result<Value, HuggingFaceError> {
     let path = directory.join(name);
     if path.is_file() { read_json(&path, MAX_TOKENIZER_BYTES) } else { Ok(Value::Null) }
 }
@@ -81,7 +83,9 @@ fn tokenizer(
     if let Some(line) = pairs.iter().find(|line| line.split(' ').count() != 2) {
         return Err(wrong(merges, format!("{line:?} is not a pair of tokens")));
     }
-    let added = added_tokens(settings, &optional_json(directory, "added_tokens.json")?, &tokens);
+    let id_of = |token: &str| tokens.get(token).copied().map(u64::from);
+    let own = Vec::from_iter(id_of(END_OF_TEXT).map(|id| added_token(id, END_OF_TEXT, true)));
+    let added = added_tokens(&own, settings, &optional_json(directory, "added_tokens.json")?, id_of);
     let bytes =
         json!({ "type": "ByteLevel", "add_prefix_space": false, "trim_offsets": true, "use_regex": true });
     Ok(json!({
@@ -92,26 +96,39 @@ fn tokenizer(
     }))
 }
 
-/// The tokens that are matched before a text is split, in the order of their IDs: those that the settings name or list,
-/// those of the older `added_tokens.json`, and GPT-2's end-of-text token.
-fn added_tokens(settings: &Value, older: &Value, vocabulary: &BTreeMap<String, u32>) -> Vec<Value> {
-    let entry = |id: u64, content: &str, special: bool| {
-        let token = json!({ "id": id, "content": content, "single_word": false, "lstrip": false, "rstrip": false,
-            "normalized": !special, "special": special });
-        (id, token)
-    };
-    let older = older.as_object().into_iter().flatten();
-    let mut added: BTreeMap<u64, Value> =
-        older.filter_map(|(content, id)| Some(entry(id.as_u64()?, content, false))).collect();
+fn added_token(id: u64, content: &str, special: bool) -> Value {
+    json!({ "id": id, "content": content, "single_word": false, "lstrip": false, "rstrip": false, "normalized": !special,
+        "special": special })
+}
+
+/// The special tokens that a tokenizer's settings name.
+pub(super) fn named_tokens(settings: &Value) -> impl Iterator<Item = &str> {
     let named = ["bos_token", "eos_token", "unk_token", "pad_token"].into_iter().map(|name| &settings[name]);
-    let named = named.chain(settings["additional_special_tokens"].as_array().into_iter().flatten());
-    for content in
-        named.filter_map(|token| token.as_str().or(token["content"].as_str())).chain(["<|endoftext|>"])
-    {
-        let known = added.iter().find(|(_, token)| token["content"] == content).map(|(id, _)| *id);
-        let id = known.or(vocabulary.get(content).map(|id| u64::from(*id)));
-        added.extend(id.map(|id| entry(id, content, true)));
-    }
+    let lists = ["additional_special_tokens", "extra_special_tokens"]
+        .into_iter()
+        .filter_map(|name| settings[name].as_array());
+    named.chain(lists.flatten()).filter_map(|token| token.as_str().or(token["content"].as_str()))
+}
+
+/// The tokens that are matched before a text is split, in the order of their IDs: the tokenizer's `own`, those that the settings
+/// name or list, and those of the older `added_tokens.json`. `id_of` looks a token up in the vocabulary.
+pub(super) fn added_tokens(
+    own: &[Value],
+    settings: &Value,
+    older: &Value,
+    id_of: impl Fn(&str) -> Option<u64>,
+) -> Vec<Value> {
+    let entry = |id: u64, content: &str, special: bool| (id, added_token(id, content, special));
+    let named = named_tokens(settings)
+        .filter_map(|content| Some(entry(older[content].as_u64().or(id_of(content))?, content, true)));
+    let unnamed = older
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter_map(|(content, id)| Some(entry(id.as_u64()?, content, false)));
+    let own = own.iter().filter_map(|token| Some((token["id"].as_u64()?, token.clone())));
+    let mut added = BTreeMap::new();
+    added.extend(unnamed.chain(named).chain(own));
     for (id, listed) in settings["added_tokens_decoder"].as_object().into_iter().flatten() {
         let (Ok(id), Some(content)) = (id.parse(), listed["content"].as_str()) else { continue };
         let (id, mut token) = entry(id, content, listed["special"] == true);

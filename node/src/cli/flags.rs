@@ -14,6 +14,7 @@ use driftless_protocol::basics::quantity::size;
 
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::source::texts::TextOptions;
+use crate::creation::validation::Validation;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
 use crate::error::{CommandError, no_privacy};
@@ -309,6 +310,15 @@ pub(crate) struct ColumnFlag {
         requires = "data"
     )]
     pub names: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ValidationFlag {
+    /// What a language model validates on instead of training: a share such as 5%, a number of records, none, the last tenth
+    /// (last), or another file [default: the dataset's validation split; otherwise 10% of the conversations or completions, from
+    /// all over the dataset, or the last tenth of a text].
+    #[arg(help_heading = "Text datasets", id = "validation", long, value_name = "SIZE|FILE")]
+    pub value: Option<Validation>,
 }
 
 /// Parses `--base-bits`.

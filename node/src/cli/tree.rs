@@ -23,7 +23,7 @@ use super::commands::set::SetArguments;
 use super::commands::verify::VerifyArguments;
 use super::commands::{
     accept, audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity,
-    import, invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run,
+    import, invitations, join, list, manuals, members, new, peer, place, plan, predict, preview, remove, run,
     sample, service, sessions, set, status, stop, summarize, verify,
 };
 use super::{demo, overview};
@@ -140,6 +140,9 @@ pub(super) enum Command {
     /// A peer of `demo`.
     #[command(name = "__peer", hide = true)]
     Peer(PeerArguments),
+    /// Moves a model of the Python package into its folder.
+    #[command(name = "__place", hide = true)]
+    Place(place::Options),
     /// The serving process of `bench blobs`.
     #[command(name = "__serve-blobs", hide = true)]
     ServeBlobs(ServeBlobsArguments),
@@ -207,6 +210,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Completions(options) => manuals::completions(options, output),
         Command::Man(options) => manuals::man(options, output),
         Command::Peer(options) => peer::run(options, dir()?, output).await,
+        Command::Place(options) => place::run(options, output),
         Command::ServeBlobs(options) => bench::serve(options).await,
         Command::ListGpus => gpu_driver::print_list().map_err(|_| CommandError::reported()),
     }

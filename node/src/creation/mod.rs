@@ -9,7 +9,7 @@
 //! | `fine_tuning`, `tuning`, `hub/` | a pretrained model's memory, hyperparameters and download |
 //! | `successor/` | a session that continues another |
 //! | `compatibility` | the release that members need |
-//! | `disclosure` | who gets the dataset |
+//! | `disclosure`, `validation` | who gets the dataset, and what is held out of it |
 //!
 //! The default hyperparameters are in `driftless-presets`, because the simulator shares them.
 
@@ -27,5 +27,6 @@ pub(crate) mod request;
 pub(crate) mod source;
 pub(crate) mod successor;
 pub(crate) mod tuning;
+pub(crate) mod validation;
 
 pub(crate) use driftless_presets::{presets, step_size, tables};

@@ -19,6 +19,7 @@ use super::config::{NewSession, Overrides, SessionConfig, TermsError, random_see
 use super::disclosure::restrict_readers;
 use super::outlook::Outlook;
 use super::source::{Source, model};
+use super::validation::Validation;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_runtime::privacy::Budget;
@@ -34,6 +35,8 @@ pub(crate) struct Request {
     pub data: Vec<PathBuf>,
     /// The names on the Hub, with their commits, from which some of them were downloaded.
     pub hub_datasets: Vec<String>,
+    /// What is held out of a language model's dataset, if that was given.
+    pub validation: Option<Validation>,
     /// Fixes the initial weights, the sample order and the split.
     pub seed: Option<u64>,
     /// The version of the rules, unless it is the newest.
@@ -113,6 +116,7 @@ impl Request {
             source,
             data: Vec::new(),
             hub_datasets: Vec::new(),
+            validation: None,
             seed: None,
             rules: None,
             declines_recovery: false,

@@ -46,3 +46,14 @@ pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
         shape.name()
     ))
 }
+
+/// Fails with this `remedy` if the session holds nothing out.
+pub(crate) fn require_validation_set(
+    data: &driftless_compute::Data,
+    remedy: &str,
+) -> Result<(), CommandError> {
+    match data.validation_samples() {
+        0 => Err(CommandError::Failed(format!("this session has no validation set; {remedy}"))),
+        _ => Ok(()),
+    }
+}

@@ -111,6 +111,7 @@ fn compare_recorded(offline: &Offline, is_rollback: bool, output: Output) -> Res
 fn measure_all(offline: &Offline, kept: &BTreeSet<Height>, output: Output) -> Result<Height, CommandError> {
     let (manifest, head) = (&offline.charter.manifest, offline.state.control.height);
     let data = data_in(&offline.folder, &offline.charter, &offline.texts()?, offline.tokenizer().as_deref())?;
+    crate::inference::require_validation_set(&data, "choose a state by its height")?;
     // The parameters of adapters do not include their base model.
     let tokens = if offline.base().is_some() { 0 } else { WORK / manifest.model.parameters().max(1) };
     let samples = tokens.clamp(MIN_TOKENS, MAX_TOKENS) / offline.charter.tokens_per_sample();

@@ -4,16 +4,17 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use driftless_output::{Inputs, OutputFile};
+use driftless_output::{Inputs, ModelFolder, OutputFile};
 
 use crate::error::CommandError;
+use crate::terminal::output::Output;
 use driftless_runtime::store::SessionFolder;
 
-/// A session's folder, the private training data that it names, and the key and settings of its data folder.
+/// A session's folder, the private training data that it names, and the key, settings and models of its data folder.
 pub(crate) fn session_inputs(session: &SessionFolder) -> Inputs {
     let data_folder = session.path().ancestors().nth(2);
-    let shared =
-        ["identity", "config.toml", "network.toml", "sessions"].map(|name| Some(data_folder?.join(name)));
+    let shared = ["identity", "config.toml", "network.toml", "sessions", "imports"]
+        .map(|name| Some(data_folder?.join(name)));
     Inputs::new([session.path()])
         .and(shared.into_iter().flatten())
         .and(session.private_data().unwrap_or_default())
@@ -22,6 +23,17 @@ pub(crate) fn session_inputs(session: &SessionFolder) -> Inputs {
 /// Replaces the file at `path`, unless it is one of `inputs`.
 pub(crate) fn write(path: &Path, bytes: impl AsRef<[u8]>, inputs: &Inputs) -> Result<(), CommandError> {
     OutputFile::new(path, inputs).and_then(|file| file.write(bytes.as_ref())).map_err(failed(path))
+}
+
+/// Moves a model into the folder `out`.
+pub(crate) fn commit(folder: ModelFolder, out: &Path, output: Output) -> Result<(), CommandError> {
+    for kept in folder.commit().map_err(failed(out))? {
+        output.note(&format!(
+            "note: {} is your own, so it is kept instead of the one for this model",
+            kept.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Reads a text of at most `limit` bytes, from a file or a pipe.

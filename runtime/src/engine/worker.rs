@@ -159,6 +159,10 @@ impl worker::Engine for TrainerEngine {
         Ok(())
     }
 
+    fn has_validation_set(&self) -> bool {
+        self.trainer.data().validation_samples() > 0
+    }
+
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
         self.unchanged()?;
         let found = self.trainer.evaluate(windows.or_else(|| self.some_windows()));

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::CommandError;
 use super::living::simulate;
 use crate::faults;
-use crate::report::{ModelOutput, Run, check_folder};
+use crate::report::{ModelOutput, Run, folder};
 use crate::scenario::{Plan, Scenario, ScenarioError, Timing};
 use crate::setup::Setup;
 use crate::world::{LossSource, World};
@@ -149,9 +149,7 @@ fn execute(prepared: &Prepared, has_plots: bool, as_json: bool) -> Result<(), Co
         let Prepared { name, about, text, .. } = prepared;
         let run =
             Run { name, about, scenario: text, regions: &plan.regions, summary: &summary, world: &world };
-        run.write(out, has_plots).map_err(CommandError::Failed)?;
-        plan.save_manifest(out, &prepared.inputs).map_err(CommandError::Failed)?;
-        prepared.model.save(&world, out, &prepared.inputs).map_err(CommandError::Failed)?;
+        run.save(plan, &prepared.model, out, &prepared.inputs, has_plots).map_err(CommandError::Failed)?;
         eprintln!("wrote the report to {}", out.join("report.html").display());
     }
     if let Some(output) = world.script_output().filter(|_| over.is_ok()) {
@@ -190,9 +188,8 @@ fn prepare(text: String, path: &Path, out: Option<PathBuf>) -> Result<Prepared, 
     let wrong = wrong_in(path);
     let scenario = Scenario::parse(&text).map_err(wrong)?.located_at(path);
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
-    let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
-    let out = out.unwrap_or_else(folder);
-    check_folder(&out, path, &text).map_err(CommandError::Failed)?;
+    let out = out.unwrap_or_else(|| PathBuf::from(format!("{stem}-{}", scenario.seed)));
+    folder::check(&out, path, &text).map_err(CommandError::Failed)?;
     let (plan, chosen) = scenario.plan_with_choices().map_err(wrong)?;
     if let Some(warning) = chosen.warning {
         eprintln!("{warning}");
@@ -216,6 +213,11 @@ fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, Command
     if !(1..=16).contains(&arguments.peers) || arguments.loss > 1000 {
         return Err(CommandError::Usage("--peers must be 1 to 16, and --loss at most 1000".into()));
     }
+    arguments
+        .out
+        .iter()
+        .try_for_each(|out| folder::check(out, Path::new(""), ""))
+        .map_err(CommandError::Failed)?;
     let seed = arguments.seed.unwrap_or(1);
     let mut setup = Setup::small(seed, arguments.peers);
     if arguments.real {

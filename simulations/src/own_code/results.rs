@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use driftless_output::{Inputs, OutputFolder};
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::session::event::Ending;
 use driftless_script::metrics::{Metrics, Reports};
@@ -122,16 +121,16 @@ impl World {
     /// Writes each script's output into the folder of a run.
     pub(crate) fn save_script_output(&self, run: &Path) -> Result<(), String> {
         let path = run.join("script-output");
-        let write = || {
-            let out = OutputFolder::new(&path)?;
+        let write = || -> std::io::Result<()> {
+            std::fs::create_dir(&path)?;
             for (peer, (_, folder)) in
                 (0..self.peers.len()).map_while(|peer| self.own.script_of(peer)).enumerate()
             {
                 // A peer that never started has no output.
                 let text = tail(&folder.join(LOG), MAX_LOG_BYTES).unwrap_or_default();
-                std::fs::write(out.staging().join(format!("peer-{peer}.log")), text)?;
+                std::fs::write(path.join(format!("peer-{peer}.log")), text)?;
             }
-            out.commit(&Inputs::default(), |name| name.starts_with("peer-") && name.ends_with(".log"))
+            Ok(())
         };
         if self.own.has_script() {
             write().map_err(|error| format!("{}: {error}", path.display()))

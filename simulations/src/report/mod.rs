@@ -16,6 +16,7 @@
 
 mod charts;
 mod events;
+pub(crate) mod folder;
 mod model;
 mod nothing_counted;
 mod page;
@@ -24,12 +25,12 @@ mod split;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use driftless_output::{Inputs, OutputFile, without_formula};
 use serde_json::Value;
 
-use crate::scenario::Scenario;
+use crate::scenario::Plan;
 use crate::world::World;
 
 pub use charts::Chart;
@@ -59,12 +60,27 @@ impl Run<'_> {
     /// # Errors
     /// What the system says, with the file.
     pub fn write(&self, folder: &Path, plots: bool) -> Result<(), String> {
-        let failed = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
-        std::fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
+        folder::replace(folder, &Inputs::default(), |staging| self.write_files(staging, plots))
+    }
+
+    /// Writes the run of a `plan`, with its manifest and its model.
+    pub(crate) fn save(
+        &self,
+        plan: &Plan,
+        model: &ModelOutput,
+        folder: &Path,
+        inputs: &Inputs,
+        plots: bool,
+    ) -> Result<(), String> {
+        folder::replace(folder, inputs, |staging| {
+            self.write_files(staging, plots)?;
+            plan.save_manifest(staging)?;
+            model.save(self.world, staging)
+        })
+    }
+
+    fn write_files(&self, folder: &Path, plots: bool) -> Result<(), String> {
         let write = |name: &str, text: &str| write_file(&folder.join(name), text, &Inputs::default());
-        // The summary of an earlier run must not mark this one as complete.
-        let _ = std::fs::remove_file(folder.join("summary.json"));
-        remove_optional_files(folder)?;
         let charts = series::charts(self.world, self.summary);
         if !self.scenario.is_empty() {
             write("scenario.toml", self.scenario)?;
@@ -82,7 +98,6 @@ impl Run<'_> {
             charts.iter().try_for_each(|chart| write(&format!("{}.svg", chart.name), &chart.svg()))?;
         }
         write("report.html", &page::page(self, &charts))?;
-        // The last one: where it is, the run is complete.
         write("summary.json", &format!("{:#}\n", self.summary))
     }
 
@@ -115,44 +130,6 @@ impl Run<'_> {
         }
         text
     }
-}
-
-/// The files in a run's folder that not every run writes.
-fn optional_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    model::files(folder)
-        .into_iter()
-        .chain(split::FILES.map(|name| folder.join(name)))
-        .filter(|path| path.is_file())
-}
-
-/// Removes the model and the split of an earlier run, which must not pass for those of the next one.
-pub(crate) fn remove_optional_files(folder: &Path) -> Result<(), String> {
-    for path in optional_files(folder) {
-        std::fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    }
-    // It stays if the user has put other files into it.
-    let _ = std::fs::remove_dir(folder.join(MODEL_FOLDER));
-    Ok(())
-}
-
-/// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file
-/// `source` or the files that it names.
-pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(), String> {
-    let is_unchanged = Scenario::text(source).is_ok_and(|original| original == text);
-    let is_replaced = |name: &str| match name {
-        "scenario.toml" => !is_unchanged,
-        "summary.json" | "events.jsonl" | "heights.csv" | "peers.csv" | "report.html" => true,
-        "validation.csv" | "manifest.toml" => true,
-        _ => name.ends_with(".svg"),
-    };
-    let named = Scenario::parse(text).map(|scenario| scenario.located_at(source).input_files());
-    let inputs = Inputs::new([source]).and(named.unwrap_or_default());
-    let existing = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    existing
-        .filter(|entry| entry.file_name().to_str().is_some_and(is_replaced))
-        .map(|entry| entry.path())
-        .chain(optional_files(folder))
-        .try_for_each(|path| inputs.check(&path).map_err(|error| format!("{}: {error}", path.display())))
 }
 
 /// Replaces the file at `path`, unless it is one of `inputs`.

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
 use driftless_compute::{Shape, Tokenizer};
-use driftless_output::{Inputs, OutputFolder};
 use driftless_presets::{export, parameters};
 use driftless_tables::{Dialect, Reading, onnx_as};
 use serde_json::json;
@@ -28,29 +27,15 @@ pub(crate) struct ModelOutput {
     pub pretrained: Option<PathBuf>,
 }
 
-/// The files of the model in a run's folder.
-pub(super) fn files(run: &Path) -> Vec<PathBuf> {
-    let is_written = |name: &str| huggingface::is_exported(name) || [ONNX, DESCRIPTION].contains(&name);
-    let entries = run.join(MODEL_FOLDER).read_dir().into_iter().flatten().flatten();
-    entries
-        .filter(|entry| entry.file_name().to_str().is_some_and(is_written))
-        .map(|entry| entry.path())
-        .collect()
-}
-
 impl ModelOutput {
     /// Writes the model into a run's folder, if a real one was trained.
-    pub(crate) fn save(&self, world: &World, run: &Path, inputs: &Inputs) -> Result<(), String> {
+    pub(crate) fn save(&self, world: &World, run: &Path) -> Result<(), String> {
         if self.is_skipped || world.loss_source() != LossSource::Measured {
             return Ok(());
         }
         let path = run.join(MODEL_FOLDER);
-        let save = || -> Result<(), Box<dyn Error>> {
-            let folder = OutputFolder::new(&path)?;
-            self.export(world, folder.staging())?;
-            Ok(folder.commit(inputs, |_| false)?)
-        };
-        save().map_err(|error| format!("cannot save the model to {}: {error}", path.display()))
+        let saved = fs::create_dir(&path).map_err(Box::from).and_then(|()| self.export(world, &path));
+        saved.map_err(|error| format!("cannot save the model to {}: {error}", path.display()))
     }
 
     fn export(&self, world: &World, into: &Path) -> Result<(), Box<dyn Error>> {

@@ -44,10 +44,10 @@ impl Plan {
         Ok(world)
     }
 
-    /// Writes the session's manifest into a run's `folder`, unless that would replace one of the `inputs`.
-    pub(crate) fn save_manifest(&self, folder: &Path, inputs: &Inputs) -> Result<(), String> {
+    /// Writes the session's manifest into a run's `folder`.
+    pub(crate) fn save_manifest(&self, folder: &Path) -> Result<(), String> {
         let text = self.setup.sealed_manifest().to_toml().map_err(|error| error.to_string())?;
-        write_file(&folder.join("manifest.toml"), &text, inputs)
+        write_file(&folder.join("manifest.toml"), &text, &Inputs::default())
     }
 }
 

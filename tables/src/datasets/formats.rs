@@ -383,7 +383,7 @@ fn list(value: &Json) -> Option<Vec<Json>> {
 /// Whether it is an assistant's message with neither text nor a tool call.
 fn is_empty_answer(message: &Json) -> bool {
     let role = message.get("role").or(message.get("from"));
-    let parts = ["content", "value", "tool_calls", "function_call"];
+    let parts = ["content", "value", "tool_calls", "function_call", "function_calls"];
     matches!(role, Some(Json::Text(role)) if role == "assistant" || role == "gpt")
         && parts.iter().filter_map(|name| message.get(name)).all(Json::is_empty)
 }

@@ -36,8 +36,10 @@ pub fn for_session(
         .map(|file| file.map(|file| blobs.join(file.root.to_string())));
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let features = manifest.features();
-    let (dataset, is_old) =
-        (Dataset::new(&others, columns, reads)?.under(features), !features.token_datasets);
+    let (dataset, is_old) = (
+        Dataset::new(&others, columns, reads)?.under(features).holding_out(manifest.extensions().validation),
+        !features.token_datasets,
+    );
     let Prepared { mut files, summary } =
         if is_old { dataset.as_plain_text(folder) } else { dataset.prepare(folder) }?;
     let is_sharded = !is_old && sharding::is_sharded(listed);
@@ -51,6 +53,7 @@ pub fn for_session(
         return Err(failed(OtherSamples));
     }
     let mut notes = summary.notes(manifest.model.context() as usize)?;
+    notes.extend(listed.is_empty().then(|| summary.held_out(manifest.model.context() as usize)));
     if is_old && dataset.needs_tokens()? {
         notes.push(format!(
             "warning: this session has rules {}, under which a validation split is not read, conversations attend to \

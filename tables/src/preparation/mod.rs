@@ -10,6 +10,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod tokenizer;
+mod validation;
 
 use std::path::{Path, PathBuf};
 
@@ -19,13 +20,14 @@ use crate::texts::unused_path;
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
 use driftless_compute::{DataError, Tokenizer};
-use driftless_protocol::agreed::manifest::Features;
+use driftless_protocol::agreed::manifest::{Features, HeldOut};
 
 pub use existing::{OtherSamples, for_session};
 use plain_text::{BETWEEN, NO_TEMPLATE};
 pub use plain_text::{Reads, plain};
 pub use summary::Summary;
 pub use tokenizer::load_tokenizer;
+use validation::{Amount, Chooser};
 
 /// A dataset as the user named it, with the parts of the model that read it.
 pub struct Dataset<'a> {
@@ -38,6 +40,10 @@ pub struct Dataset<'a> {
     /// The pretrained model's BOS token, if it has one, and its EOS token if plain text would get another.
     begin: Vec<u32>,
     end: Option<u32>,
+    /// What is held out unless there is a validation split; by default the last tenth.
+    held_out: Option<HeldOut>,
+    /// A validation split that the user has named apart from the dataset.
+    validation: Option<&'a Path>,
 }
 
 /// The files that a session stores for a dataset.
@@ -75,7 +81,78 @@ impl<'a> Dataset<'a> {
             }
             _ => (Vec::new(), None),
         };
-        Ok(Dataset { paths, columns, reads, tokenizer, template, begin, end })
+        Ok(Dataset {
+            paths,
+            columns,
+            reads,
+            tokenizer,
+            template,
+            begin,
+            end,
+            held_out: None,
+            validation: None,
+        })
+    }
+
+    /// Holds this out instead of the last tenth, unless the dataset has a validation split.
+    pub fn holding_out(self, held_out: Option<HeldOut>) -> Self {
+        Dataset { held_out, ..self }
+    }
+
+    /// Adds a file or a folder as the validation split.
+    pub fn validated_on(self, validation: Option<&'a Path>) -> Self {
+        Dataset { validation, ..self }
+    }
+
+    /// Whether the dataset decides its validation set itself: with a validation split, or as a session's token file.
+    pub fn is_split(&self) -> Result<bool, DataError> {
+        let has_split = self.files()?.iter().any(|(_, split)| *split == Split::Validation);
+        Ok(has_split || self.paths.iter().any(|path| is_token_file(path)))
+    }
+
+    /// Whether it has conversations or completions.
+    pub fn has_prompts(&self) -> Result<bool, DataError> {
+        for (file, _) in self.files()? {
+            if self.file_has_prompts(&file).map_err(failed)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn files(&self) -> Result<Vec<(PathBuf, Split)>, DataError> {
+        let all = self
+            .paths
+            .iter()
+            .filter(|path| !is_token_file(path))
+            .map(|path| Files::of(path).map(|files| files.read));
+        Ok(all.collect::<Result<Vec<_>, _>>().map_err(failed)?.concat())
+    }
+
+    /// Counts the records, if some are to be chosen from them.
+    fn chooser(&self) -> Result<Option<Chooser>, DataError> {
+        let Some(size) = self.held_out else { return Ok(None) };
+        if self.is_split()? {
+            return Ok(None);
+        }
+        let (size, mut all) =
+            (if self.validation.is_some() { HeldOut::Records(0) } else { size }, Amount::default());
+        for (file, _) in self.files()?.iter().filter(|_| size != HeldOut::Records(0)) {
+            let count = &mut |example: Example<'_>| {
+                all.add(example);
+                Ok(())
+            };
+            Source::open(file)
+                .and_then(|source| source.read(self.columns, &mut Contents::default(), count))
+                .map_err(failed)?;
+        }
+        Chooser::new(size, all).map(Some).map_err(failed)
+    }
+
+    /// Each path with the split of all its files, if that is not for them to say.
+    fn parts(&self) -> impl Iterator<Item = (&'a Path, Option<Split>)> {
+        let named = self.validation.map(|path| (path, Some(Split::Validation)));
+        self.paths.iter().map(|path| (path.as_path(), None)).chain(named)
     }
 
     /// Separates documents as sessions with these features do.
@@ -85,21 +162,16 @@ impl<'a> Dataset<'a> {
 
     /// Whether plain text cannot express the dataset.
     pub fn needs_tokens(&self) -> Result<bool, DataError> {
-        if !self.begin.is_empty() || self.end.is_some() || self.paths.iter().any(|path| is_token_file(path)) {
-            return Ok(true);
-        }
-        for path in self.paths {
-            for (file, split) in Files::of(path).map_err(failed)?.read {
-                if split == Split::Validation || self.has_prompts(&file).map_err(failed)? {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        let has_own_tokens = !self.begin.is_empty() || self.end.is_some();
+        Ok(has_own_tokens
+            || self.held_out.is_some()
+            || self.validation.is_some()
+            || self.is_split()?
+            || self.has_prompts()?)
     }
 
     /// Whether a file has anything but documents.
-    fn has_prompts(&self, file: &Path) -> Result<bool, TableError> {
+    fn file_has_prompts(&self, file: &Path) -> Result<bool, TableError> {
         let (source, mut found) = (Source::open(file)?, false);
         if source.is_plain() {
             return Ok(false);
@@ -118,14 +190,16 @@ impl<'a> Dataset<'a> {
         }
         std::fs::create_dir_all(folder).map_err(|error| DataError::Io { path: folder.into(), error })?;
         let (mut files, mut summary) = (Vec::new(), Summary::new(self.paths));
-        for path in self.paths {
+        let mut chooser = self.chooser()?;
+        for (path, split) in self.parts() {
             if is_token_file(path) {
-                files.push(path.clone());
+                files.push(path.to_owned());
                 continue;
             }
             let into = unused_path(path, "tokens", folder);
-            let mut writer = Writer::create(&into, self.tokenizer.as_ref())?;
-            self.read(path, &mut summary, &mut |sample, split| {
+            let writer = Writer::create(&into, self.tokenizer.as_ref())?;
+            let mut writer = if chooser.is_some() { writer.with_final_split() } else { writer };
+            self.read(path, split, chooser.as_mut(), &mut summary, &mut |sample, split| {
                 writer.add(sample, split == Split::Validation)
             })?;
             writer.finish()?;
@@ -146,18 +220,31 @@ impl<'a> Dataset<'a> {
 
     /// Passes every sample to `each`, in the order of the files.
     pub fn samples(&self, each: &mut Each<'_>) -> Result<Summary, DataError> {
-        let mut summary = Summary::new(self.paths);
-        self.paths.iter().try_for_each(|path| self.read(path, &mut summary, each)).map(|()| summary)
+        let (mut summary, mut chooser) = (Summary::new(self.paths), self.chooser()?);
+        for (path, split) in self.parts() {
+            self.read(path, split, chooser.as_mut(), &mut summary, each)?;
+        }
+        Ok(summary)
     }
 
-    fn read(&self, path: &Path, summary: &mut Summary, each: &mut Each<'_>) -> Result<(), DataError> {
-        let (files, encoder) = (Files::of(path).map_err(failed)?, self.encoder()?);
+    fn read(
+        &self,
+        path: &Path,
+        split: Option<Split>,
+        mut chooser: Option<&mut Chooser>,
+        summary: &mut Summary,
+        each: &mut Each<'_>,
+    ) -> Result<(), DataError> {
+        let (mut files, encoder) = (Files::of(path).map_err(failed)?, self.encoder()?);
+        files.read.iter_mut().for_each(|(_, own)| *own = split.unwrap_or(*own));
         let (mut contents, mut is_empty) = (std::mem::take(&mut summary.contents), true);
+        summary.is_split |= chooser.is_some();
         for (file, split) in &files.read {
-            let (mut documents, mut bytes) = (Vec::new(), 0);
+            let (mut documents, mut splits, mut bytes) = (Vec::new(), Vec::new(), 0);
             // `None` is the end of the file.
-            let mut add = |example: Option<Example<'_>>| {
+            let mut add = |example: Option<Example<'_>>, split: Split| {
                 is_empty &= example.is_none();
+                splits.push(split);
                 let other = match example {
                     Some(Example::Document { text, begins, ends }) => {
                         documents.push((text.to_owned(), begins, ends));
@@ -171,18 +258,25 @@ impl<'a> Dataset<'a> {
                     None => None,
                 };
                 let samples = encoder.documents(&std::mem::take(&mut documents));
+                let samples = samples.map_err(|error| Rejection::Content(error.to_string()))?;
                 bytes = 0;
-                for sample in
-                    samples.map_err(|error| Rejection::Content(error.to_string()))?.iter().chain(&other)
-                {
-                    summary.add_sample(sample, *split);
-                    each(sample, *split).map_err(Rejection::Disk)?;
+                for (sample, split) in samples.iter().chain(&other).zip(splits.drain(..)) {
+                    summary.add_sample(sample, split);
+                    each(sample, split).map_err(Rejection::Disk)?;
                 }
                 Ok(())
             };
-            let source = Source::open(file).map_err(failed)?;
-            source.read(self.columns, &mut contents, &mut |example| add(Some(example))).map_err(failed)?;
-            add(None).map_err(|rejection| match rejection {
+            let assign = &mut |example: Example<'_>| {
+                let chooser = chooser.as_mut().filter(|_| *split == Split::Training);
+                let ((first, split), rest) =
+                    chooser.map_or(((example, *split), None), |chooser| chooser.assign(example));
+                add(Some(first), split)?;
+                rest.map_or(Ok(()), |rest| add(Some(rest), Split::Validation))
+            };
+            Source::open(file)
+                .and_then(|source| source.read(self.columns, &mut contents, assign))
+                .map_err(failed)?;
+            add(None, *split).map_err(|rejection| match rejection {
                 Rejection::Content(reason) => failed(format!("{}: {reason}", file.display())),
                 Rejection::Disk(error) => {
                     failed(format!("cannot write the tokens of {}: {error}", file.display()))
@@ -214,16 +308,23 @@ impl<'a> Dataset<'a> {
     ) -> Result<Sample, String> {
         let sample = match example {
             Example::Document { text, begins, ends } => encoder.document(text, begins, ends),
-            Example::Completion(prompt, completion) => encoder.completion(prompt, completion),
+            Example::Completion(prompt, completion) => {
+                summary.add_completion(prompt, self.template.is_ok());
+                encoder.completion(prompt, completion)
+            }
             Example::Conversation(json) => {
                 let template = self.template.as_ref().map_err(String::clone)?;
                 let tokenizer = self
                     .tokenizer
                     .as_ref()
                     .ok_or("conversations need a tokenizer; pass the model's with --tokenizer")?;
-                let rendered = template.conversation(json, tokenizer)?;
-                summary.add_conversation(&rendered.omitted, template.end_token(tokenizer).is_some());
-                encoder.conversation(&rendered.text, &rendered.learned)
+                let (rendered, findings) = template.checked_conversation(json, tokenizer)?;
+                let end_token = template.end_token(tokenizer);
+                summary.add_conversation(&rendered.omitted, findings, end_token.is_some());
+                let special = [self.begin.first().copied(), end_token];
+                encoder
+                    .conversation(&rendered.text, &rendered.learned)
+                    .inspect(|sample| summary.count_doubled(sample, special))
             }
         };
         sample.map_err(|error| error.to_string())

@@ -1,23 +1,26 @@
 //! Counts what a dataset holds and what is left out of it, and chooses its default context length.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::datasets::{Contents, Files, Split};
 use driftless_compute::DataError;
-use driftless_compute::huggingface::Omission;
+use driftless_compute::huggingface::{Findings, Omission};
 use driftless_compute::sequences::Sample;
 
 /// The default context length is a multiple of this.
 const STEP: usize = 16;
 /// The most files that a line names.
 const NAMED: usize = 8;
+/// The most unread fields that are remembered.
+const MOST_UNREAD: usize = 32;
 
 /// The positions of a sample's first and last learned token. It fits if the context length is at least the last.
 struct Extent {
     first: usize,
     last: usize,
     is_document: bool,
+    is_validation: bool,
 }
 
 /// What was found in a dataset. Samples are measured only if they are tokenized.
@@ -27,8 +30,10 @@ pub struct Summary {
     paths: Vec<PathBuf>,
     files: Files,
     extents: Vec<Extent>,
-    /// The samples of the validation split.
-    validation: usize,
+    /// Whether the samples were assigned to their splits one by one.
+    pub(super) is_split: bool,
+    /// The learned tokens of the validation set.
+    validation_tokens: usize,
     /// The tokens of all samples, and those that are learned if they fit.
     tokens: usize,
     learned: usize,
@@ -36,6 +41,13 @@ pub struct Summary {
     lacks_end_token: bool,
     /// The conversations of which the template leaves something out.
     omitted: BTreeMap<Omission, usize>,
+    /// The fields of conversations that have no effect.
+    unread: BTreeSet<String>,
+    empty_questions: usize,
+    /// The conversations with a BOS or an end token twice in a row.
+    doubled: usize,
+    /// The completions that a chat model learns without its template.
+    bypassing: usize,
 }
 
 impl Summary {
@@ -51,13 +63,27 @@ impl Summary {
     pub(super) fn add_sample(&mut self, sample: &Sample, split: Split) {
         let (first, last) =
             (sample.targets().next().unwrap_or(usize::MAX), sample.targets().last().unwrap_or(0));
-        self.extents.push(Extent { first, last, is_document: sample.is_document() });
-        self.validation += usize::from(split == Split::Validation);
+        let is_validation = split == Split::Validation;
+        self.extents.push(Extent { first, last, is_document: sample.is_document(), is_validation });
+        self.validation_tokens += if is_validation { sample.targets().count() } else { 0 };
         self.tokens += sample.tokens().len();
         self.learned += sample.targets().count();
     }
 
-    pub(super) fn add_conversation(&mut self, omitted: &[Omission], has_end_token: bool) {
+    pub(super) fn add_completion(&mut self, prompt: &str, has_template: bool) {
+        self.empty_questions += usize::from(prompt.trim().is_empty());
+        self.bypassing += usize::from(has_template);
+    }
+
+    pub(super) fn count_doubled(&mut self, sample: &Sample, special: [Option<u32>; 2]) {
+        let id = |token: u32| Some(token & (u32::MAX >> 1));
+        let is_doubled = |pair: &[u32]| id(pair[0]) == id(pair[1]) && special.contains(&id(pair[0]));
+        self.doubled += usize::from(sample.tokens().windows(2).any(is_doubled));
+    }
+
+    pub(super) fn add_conversation(&mut self, omitted: &[Omission], findings: Findings, has_end_token: bool) {
+        self.unread.extend(findings.unread.into_iter().take(MOST_UNREAD.saturating_sub(self.unread.len())));
+        self.empty_questions += usize::from(findings.has_empty_question);
         self.conversations += 1;
         self.lacks_end_token = !has_end_token;
         omitted.iter().for_each(|omission| *self.omitted.entry(*omission).or_default() += 1);
@@ -88,22 +114,47 @@ impl Summary {
         Ok([self.description(context), self.warnings(), self.misfits(context)?].concat())
     }
 
-    fn description(&self, context: usize) -> Vec<String> {
-        let of = |wanted| {
-            names(self.files.read.iter().filter(|(_, split)| *split == wanted).map(|(path, _)| path))
+    /// The line that says what a session with this context length validates on.
+    pub fn held_out(&self, context: usize) -> String {
+        let held_out = || self.extents.iter().zip(1..).filter(|(extent, _)| extent.is_validation);
+        let (count, split) = (held_out().count(), self.names_of(Split::Validation));
+        let what = match count {
+            0 if self.is_split => "nothing is held out, so there is no validation loss".into(),
+            0 => "the last tenth of each dataset is held out for validation, and is not trained on".into(),
+            _ if !split.is_empty() => return format!("data: the validation split is {split} ({count})"),
+            _ if held_out().all(|(extent, _)| extent.is_document) => {
+                format!(
+                    "{} of the {} tokens are held out for validation, and are not trained on",
+                    self.validation_tokens, self.learned
+                )
+            }
+            _ => {
+                let numbers: Vec<String> =
+                    held_out().take(3).map(|(_, number): (_, usize)| number.to_string()).collect();
+                format!(
+                    "{count} of the {} samples are held out for validation, and are not trained on (number {}{})",
+                    self.extents.len(),
+                    numbers.join(", "),
+                    if count > 3 { " and so on, all over the dataset" } else { "" }
+                )
+            }
         };
+        let is_lost =
+            count > 0 && held_out().all(|(extent, _)| !extent.is_document && extent.first > context);
+        let lost = if is_lost { ", but none of them fits, so there is no validation loss" } else { "" };
+        format!("data: {what}{lost}; the creator's --validation changes that")
+    }
+
+    fn names_of(&self, wanted: Split) -> String {
+        names(self.files.read.iter().filter(|(_, split)| *split == wanted).map(|(path, _)| path))
+    }
+
+    fn description(&self, context: usize) -> Vec<String> {
         let formats: Vec<String> =
             self.contents.formats.iter().map(|(format, count)| format!("{format} ({count})")).collect();
         let mut lines = Vec::new();
         if !formats.is_empty() {
-            lines.push(format!("data: {}, from {}", formats.join(", "), of(Split::Training)));
-        }
-        if self.validation > 0 {
-            lines.push(format!(
-                "data: the validation split is {} ({})",
-                of(Split::Validation),
-                self.validation
-            ));
+            lines.push(format!("data: {}, from {}", formats.join(", "), self.names_of(Split::Training)));
         }
         if !self.files.skipped.is_empty() {
             lines.push(format!("data: not read: {}", names(&self.files.skipped)));
@@ -131,6 +182,33 @@ impl Summary {
                 columns.join(", ")
             ));
         }
+        if !self.unread.is_empty() {
+            let fields: Vec<&str> = self.unread.iter().map(String::as_str).collect();
+            lines.push(format!(
+                "note: these fields of the conversations are read neither by Driftless nor by the model's chat template: {}",
+                fields.join(", ")
+            ));
+        }
+        if self.bypassing > 0 {
+            lines.push(format!(
+                "note: prompts and completions that are strings ({}) are learned without the model's chat template, which `chat` \
+                 applies; --column prompt,completion makes conversations of them",
+                self.bypassing
+            ));
+        }
+        if self.doubled > 0 {
+            lines.push(format!(
+                "warning: conversations have a special token twice in a row ({}); remove it from their messages, since the chat \
+                 template adds it",
+                self.doubled
+            ));
+        }
+        if self.empty_questions > 0 {
+            lines.push(format!(
+                "note: records with an empty question are trained on ({})",
+                self.empty_questions
+            ));
+        }
         if self.contents.empty > 0 {
             lines.push(format!("note: records with an empty text are skipped ({})", self.contents.empty));
         }
@@ -150,7 +228,7 @@ impl Summary {
         }
         for (omission, count) in &self.omitted {
             let what = match omission {
-                Omission::Message => "a message",
+                Omission::Message => "text of a message",
                 Omission::Reasoning => "reasoning",
                 Omission::ToolCall => "tool calls",
                 Omission::Tools => "the tool definitions",
@@ -177,7 +255,9 @@ impl Summary {
         let long = prompts().filter(|extent| extent.last > context).count();
         let lost = prompts().filter(|extent| extent.last > context && extent.first > context).count();
         let what = if all == self.conversations { "conversations" } else { "samples" };
-        let remedy = format!("--context {needed} holds them all, if the model allows it");
+        let remedy = format!(
+            "a session that is created with --context {needed} holds them all, if the model allows it"
+        );
         if lost > 0 && lost + empty == self.extents.len() {
             let reason = format!(
                 "{}: all {lost} {what} are longer than the context length of {context} before their first token to learn; {remedy}",

@@ -68,7 +68,7 @@ impl Index {
             std::array::from_fn(|at| u64::from_le_bytes(numbers.as_chunks().0[at]));
         let context = usize::try_from(context).ok().filter(|context| (1..=MAX_CONTEXT).contains(context))?;
         let is_bounded = |samples: &u64| (1..=MAX_TOKENS / (context as u64 + 1)).contains(samples);
-        if samples == 0 || ![samples_each, validation_samples].iter().all(is_bounded) {
+        if samples == 0 || ![samples_each, validation_samples.max(1)].iter().all(is_bounded) {
             return None;
         }
         let listed = usize::try_from(samples.div_ceil(samples_each)).ok()?.checked_mul(40)?;

@@ -1,7 +1,9 @@
 //! Renders conversations with a model's own chat template, as `apply_chat_template` of `transformers` does, and finds
 //! the text that the assistant writes.
 
+mod changes;
 mod conversation;
+mod fields;
 mod jinja;
 mod json;
 mod marked;
@@ -14,6 +16,7 @@ use conversation::Conversation;
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 use serde_json::Map;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::OnceLock;
 use turns::Turns;
@@ -52,10 +55,20 @@ pub struct Rendered {
     pub omitted: Vec<Omission>,
 }
 
+/// What a conversation has that its author may not have intended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The names of its fields that neither Driftless nor the template reads.
+    pub unread: BTreeSet<String>,
+    /// Whether one of the user's messages has no text.
+    pub has_empty_question: bool,
+}
+
 /// A part of a conversation that a template leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
-    /// A whole message.
+    /// A message, or some of its text.
     Message,
     /// The reasoning of an answer.
     Reasoning,
@@ -101,7 +114,21 @@ impl ChatTemplate {
     /// Fails if it is not a conversation, the template rejects it, or the assistant's turns cannot be found.
     #[doc(hidden)]
     pub fn conversation(&self, json: &str, tokenizer: &Tokenizer) -> Result<Rendered, String> {
+        self.checked_conversation(json, tokenizer).map(|(rendered, _)| rendered)
+    }
+
+    /// Like [`ChatTemplate::conversation`], and also returns what the user should know about it.
+    ///
+    /// # Errors
+    /// As [`ChatTemplate::conversation`].
+    #[doc(hidden)]
+    pub fn checked_conversation(
+        &self,
+        json: &str,
+        tokenizer: &Tokenizer,
+    ) -> Result<(Rendered, Findings), String> {
         let mut conversation = Conversation::parse(json)?;
+        self.convert_unread(&mut conversation);
         let render = |conversation: &mut Conversation| {
             let text = self.render(&conversation.messages, &conversation.variables, false);
             // Many templates can only concatenate strings, but a tool call often comes without content.
@@ -114,7 +141,12 @@ impl ChatTemplate {
         if conversation.parse_arguments(text.as_deref().unwrap_or_default()) {
             text = render(&mut conversation);
         }
-        spans::find(self, &conversation, text?, tokenizer)
+        let rendered = spans::find(self, &conversation, text?, tokenizer)?;
+        let mut questions =
+            conversation.messages.iter().filter(|message| conversation::has_role(message, "user"));
+        let has_empty_question = questions.any(|message| conversation::content_of(message).trim().is_empty());
+        let unread = self.unread_fields(&conversation, &rendered.text);
+        Ok((rendered, Findings { unread, has_empty_question }))
     }
 
     /// Renders messages, each a role and its content, followed by the start of the assistant's turn.

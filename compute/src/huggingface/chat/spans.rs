@@ -5,13 +5,19 @@
 //! again with one message replaced, and the text that changes is that message's *region*. A turn extends from the end
 //! of the generation prompt before its region to the end token after it, and never into another message's region.
 
-use super::conversation::{Conversation, REASONING, field, has_role, items, with};
+use super::changes::{Change, Comparison};
+use super::conversation::{CALLS, Conversation, REASONING, content_of, field, has_role, items, with};
 use super::jinja::BLOCK_MARK;
 use super::turns::{Turns, common_prefix};
 use super::{ChatTemplate, Omission, Rendered};
 use crate::data::Tokenizer;
 use minijinja::Value;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// The role of the message before an answer, and how far apart they are.
+type Position = (String, usize);
 
 /// A rendered conversation whose turns are being located.
 struct Search<'a> {
@@ -22,6 +28,13 @@ struct Search<'a> {
     text: &'a str,
     /// A character that is not in the text, and replaces a message's content.
     probe: String,
+    /// For each message, its region unless the template does not write it, and whether it has a tool call that is left out.
+    regions: Vec<Option<Region>>,
+    omitted_calls: Vec<bool>,
+    /// Whether the regions follow each other in the order of their messages.
+    is_ordered: bool,
+    /// In a long conversation, the last prompt that was rendered in each position, and whether it was the same as the one before.
+    prompts: Option<RefCell<BTreeMap<Position, (String, bool)>>>,
 }
 
 /// The text that depends on one message.
@@ -39,12 +52,19 @@ pub(super) fn find(
     text: String,
     tokenizer: &Tokenizer,
 ) -> Result<Rendered, String> {
-    let probe = ('\u{e000}'..='\u{f8ff}').find(|probe| !text.contains(*probe));
-    let probe = probe.ok_or("the conversation contains every private-use character")?.to_string();
-    let search =
-        Search { template, conversation, tokenizer, turns: template.turns(tokenizer), text: &text, probe };
-    let regions: Vec<Option<Region>> = (0..conversation.messages.len()).map(|at| search.region(at)).collect();
-    let learned = match (search.answers(&regions), search.blocks()) {
+    let mut unused = ('\u{e000}'..='\u{f8ff}').filter(|probe| !text.contains(*probe));
+    let (probe, mark) =
+        unused.next().zip(unused.next()).ok_or("the conversation contains every private-use character")?;
+    let search_with = |comparison: &Comparison<'_>| {
+        let search = Search::new(template, conversation, tokenizer, &text, probe, comparison);
+        let answers = search.answers();
+        (search, answers)
+    };
+    let comparison = Comparison::new(template, conversation, &text, mark);
+    let quick = comparison.in_sections().map(|sections| search_with(&sections));
+    let quick = quick.filter(|(search, answers)| search.is_ordered && answers.is_ok());
+    let (search, answers) = quick.unwrap_or_else(|| search_with(&comparison));
+    let learned = match (answers, search.blocks()) {
         (Ok(answers), Some(blocks)) => answers.iter().filter_map(|answer| within(answer, &blocks)).collect(),
         (Err(_), Some(blocks)) if search.learns_every_answer() => blocks,
         (Ok(answers), None) => answers,
@@ -55,89 +75,121 @@ pub(super) fn find(
             ));
         }
     };
-    let omitted = search.omissions(&regions);
+    let omitted = search.omissions();
     Ok(Rendered { text, learned, omitted })
 }
 
 /// An answer from the start of its first `{% generation %}` block, if it has one.
 fn within(answer: &Range<usize>, blocks: &[Range<usize>]) -> Option<Range<usize>> {
-    let first = blocks.iter().find(|block| block.start < answer.end && block.end > answer.start)?;
+    let first = blocks[blocks.partition_point(|block| block.end <= answer.start)..]
+        .first()
+        .filter(|block| block.start < answer.end)?;
     Some(answer.start.max(first.start)..answer.end)
 }
 
-impl Search<'_> {
-    /// Renders the first `count` messages, with the text of message `at` replaced by the probe.
-    fn render(&self, at: usize, count: usize, prompts: bool) -> Option<String> {
-        let mut messages = self.conversation.messages[..count].to_vec();
-        messages[at] = self.replaced(&messages[at]);
-        self.template.render(&messages, &self.conversation.variables, prompts).ok()
+/// The message with the probe for its text. Tool calls keep their names and IDs, which templates repeat in the results.
+fn replaced(message: &Value, probe: &str) -> Value {
+    let mut replaced = with(message, "content", probe);
+    for name in REASONING.into_iter().filter(|name| field(message, name).is_some()) {
+        replaced = with(&replaced, name, probe);
     }
+    let function = |function: &Value| match field(function, "arguments") {
+        Some(arguments) if arguments.as_str().is_some() => with(function, "arguments", probe),
+        _ => with(function, "arguments", Value::from_pairs([(probe, probe)])),
+    };
+    let call = |call: &Value| match field(call, "function") {
+        Some(inner) => with(call, "function", function(&inner)),
+        None => function(call),
+    };
+    match field(message, CALLS[0]) {
+        Some(calls) => with(&replaced, CALLS[0], items(&calls).iter().map(call).collect::<Vec<_>>()),
+        None => replaced,
+    }
+}
 
-    /// Tool calls keep their names and IDs, which templates repeat in the results.
-    fn replaced(&self, message: &Value) -> Value {
-        let probe = self.probe.as_str();
-        let mut replaced = with(message, "content", probe);
-        for name in REASONING.into_iter().filter(|name| field(message, name).is_some()) {
-            replaced = with(&replaced, name, probe);
+/// The message without its tool calls, if it has any.
+fn without_calls(message: &Value) -> Option<Value> {
+    let names = CALLS.into_iter().filter(|name| field(message, name).is_some_and(|calls| calls.is_true()));
+    names.fold(None, |edited, name| Some(with(edited.as_ref().unwrap_or(message), name, Vec::<Value>::new())))
+}
+
+impl<'a> Search<'a> {
+    fn new(
+        template: &'a ChatTemplate,
+        conversation: &'a Conversation,
+        tokenizer: &'a Tokenizer,
+        text: &'a str,
+        probe: char,
+        comparison: &Comparison<'_>,
+    ) -> Search<'a> {
+        let probe = probe.to_string();
+        let changes = comparison.changes(|message| Some(replaced(message, &probe)));
+        let is_known = !changes.iter().any(|change| matches!(change, Change::Unknown));
+        let region = |change| {
+            let Change::Replaces(range, replacement) = change else { return None };
+            let after_probe = replacement.rfind(&probe).map_or(replacement.len(), |at| at + probe.len());
+            Some(Region { range, replacement, after_probe })
+        };
+        let regions: Vec<Option<Region>> = changes.into_iter().map(region).collect();
+        let of_turns =
+            regions.iter().zip(&conversation.messages).skip_while(|(_, message)| has_role(message, "system"));
+        let ranges = of_turns.filter_map(|(region, _)| Some(&region.as_ref()?.range));
+        let calls = comparison.changes(without_calls).into_iter().zip(&conversation.messages);
+        Search {
+            template,
+            conversation,
+            tokenizer,
+            turns: template.turns(tokenizer),
+            text,
+            is_ordered: is_known && ranges.is_sorted_by(|one, next| one.end <= next.start),
+            omitted_calls: calls
+                .map(|(change, message)| matches!(change, Change::None) && without_calls(message).is_some())
+                .collect(),
+            prompts: comparison.has_sections().then(RefCell::default),
+            regions,
+            probe,
         }
-        let Some(calls) = field(message, "tool_calls") else { return replaced };
-        let function = |function: &Value| match field(function, "arguments") {
-            Some(arguments) if arguments.as_str().is_some() => with(function, "arguments", probe),
-            _ => with(function, "arguments", Value::from_pairs([(probe, probe)])),
-        };
-        let call = |call: &Value| match field(call, "function") {
-            Some(inner) => with(call, "function", function(&inner)),
-            None => function(call),
-        };
-        with(&replaced, "tool_calls", items(&calls).iter().map(call).collect::<Vec<_>>())
-    }
-
-    /// The region of message `at`, or `None` if the template does not write it.
-    fn region(&self, at: usize) -> Option<Region> {
-        let other =
-            self.render(at, self.conversation.messages.len(), false).filter(|other| other != self.text)?;
-        let start = common_prefix(self.text, &other).len();
-        let pairs = self.text[start..].chars().rev().zip(other[start..].chars().rev());
-        let same: usize = pairs.take_while(|(one, other)| one == other).map(|(one, _)| one.len_utf8()).sum();
-        let replacement = other[start..other.len() - same].to_owned();
-        let after_probe =
-            replacement.rfind(&self.probe).map_or(replacement.len(), |at| at + self.probe.len());
-        Some(Region { range: start..self.text.len() - same, replacement, after_probe })
     }
 
     /// The turns that are learned, or the number of the first message whose turn cannot be found.
-    fn answers(&self, regions: &[Option<Region>]) -> Result<Vec<Range<usize>>, usize> {
+    fn answers(&self) -> Result<Vec<Range<usize>>, usize> {
         let mut answers: Vec<Range<usize>> = Vec::new();
-        for at in (0..regions.len()).filter(|at| self.conversation.learned[*at] && !self.is_silenced(*at)) {
+        for at in
+            (0..self.regions.len()).filter(|at| self.conversation.learned[*at] && !self.is_silenced(*at))
+        {
             let floor = answers.last().map_or(0, |answer| answer.end);
-            answers.push(self.turn(at, regions).filter(|turn| turn.start >= floor).ok_or(at + 1)?);
+            answers.push(self.turn(at).filter(|turn| turn.start >= floor).ok_or(at + 1)?);
         }
         Ok(answers)
     }
 
-    fn turn(&self, at: usize, regions: &[Option<Region>]) -> Option<Range<usize>> {
-        let own = regions[at].as_ref()?;
+    fn turn(&self, at: usize) -> Option<Range<usize>> {
+        let own = self.regions[at].as_ref()?;
         // A template that writes a message twice gives it a region that spans other text.
-        let content = field(&self.conversation.messages[at], "content").unwrap_or_default().to_string();
+        let content = content_of(&self.conversation.messages[at]);
         let closing = self.turns.closing.as_deref().filter(|_| self.turns.end_token.is_some());
         let is_closed = |closing: &str| own.replacement.contains(closing) && !content.contains(closing);
-        let others = regions.iter().enumerate().filter(|(other, _)| *other != at);
-        let mut others = others.filter_map(|(_, region)| region.as_ref()).map(|region| &region.range);
+        // Of regions that are in order, only a system message's and the next one can matter.
+        let near = if self.is_ordered { 1 } else { usize::MAX };
+        let ranges = |regions: Range<usize>| {
+            self.regions[regions].iter().flatten().map(|region| &region.range).take(near)
+        };
         let is_inside = |other: &Range<usize>| own.range.start < other.start && other.end < own.range.end;
-        if closing.is_some_and(is_closed) || others.any(is_inside) {
+        let later = ranges(at + 1..self.regions.len());
+        if closing.is_some_and(is_closed) || ranges(0..at).chain(later.clone()).any(is_inside) {
             return None;
         }
-        let start = self.start(at, regions, own.range.start)?;
-        let later = regions[at + 1..].iter().flatten().map(|region| region.range.start);
-        let limit = later.filter(|start| *start >= own.range.end).min().unwrap_or(self.text.len());
-        let end = own.range.end + self.closed_at(&self.text[own.range.end..limit])?;
+        let start = self.start(at, own.range.start)?;
+        let limit = later.map(|range| range.start).filter(|start| *start >= own.range.end).min();
+        let end =
+            own.range.end + self.closed_at(&self.text[own.range.end..limit.unwrap_or(self.text.len())])?;
         (start <= end).then_some(start..end)
     }
 
     /// Where the turn of message `at`, whose region starts at `anchor`, begins.
-    fn start(&self, at: usize, regions: &[Option<Region>], anchor: usize) -> Option<usize> {
+    fn start(&self, at: usize, anchor: usize) -> Option<usize> {
         let before =
-            regions[..at].iter().enumerate().rev().find_map(|(at, region)| Some((at, region.as_ref()?)));
+            self.regions[..at].iter().enumerate().rev().find_map(|(at, region)| Some((at, region.as_ref()?)));
         let opening = &self.turns.opening;
         let after_opening = || {
             let floor = before.map_or(0, |(_, region)| region.range.end).min(anchor);
@@ -154,9 +206,8 @@ impl Search<'_> {
 
     /// The end of what follows message `before` when the model is prompted for message `at`.
     fn after_prompt(&self, at: usize, before: usize, region: &Region, anchor: usize) -> Option<usize> {
-        let prompt = self.render(before, at, true)?;
-        let tail =
-            prompt.rsplit_once(&self.probe)?.1.strip_prefix(&region.replacement[region.after_probe..])?;
+        let prompt = self.prompt(before, at)?;
+        let tail = prompt.strip_prefix(&region.replacement[region.after_probe..])?;
         let from = region.range.end;
         if self.text[from..].starts_with(tail) {
             return Some(from + tail.len());
@@ -166,6 +217,26 @@ impl Search<'_> {
         let shared =
             shared.trim_end_matches(|last: char| !last.is_whitespace() && !matches!(last, '>' | ']'));
         shared.contains(self.turns.opening.trim()).then_some(from + shared.len())
+    }
+
+    /// What follows the probe in message `before` when the model is prompted for message `at`.
+    fn prompt(&self, before: usize, at: usize) -> Option<String> {
+        let all = &self.conversation.messages;
+        let position = (field(&all[before], "role")?.to_string(), at - before);
+        let last = self.prompts.as_ref().and_then(|prompts| prompts.borrow().get(&position).cloned());
+        if let Some((prompt, true)) = last {
+            return Some(prompt);
+        }
+        let mut messages = all[..at].to_vec();
+        messages[before] = replaced(&all[before], &self.probe);
+        let text = self.template.render(&messages, &self.conversation.variables, true).ok()?;
+        let prompt = text.rsplit_once(&self.probe)?.1.to_owned();
+        if let Some(prompts) = &self.prompts {
+            prompts
+                .borrow_mut()
+                .insert(position, (prompt.clone(), last.is_some_and(|(last, _)| last == prompt)));
+        }
+        Some(prompt)
     }
 
     /// The position after the end token in the text that follows a region.
@@ -191,9 +262,12 @@ impl Search<'_> {
             let start = end;
             end += part.len();
             if number % 2 == 1 {
-                let is_closed = special.iter().any(|(_, place)| place.end == start + part.trim_end().len());
-                let next = special.iter().find(|(_, place)| place.start == end && !is_closed);
-                blocks.push(start..next.map_or(end, |(_, place)| place.end));
+                let is_closed = special
+                    .binary_search_by_key(&(start + part.trim_end().len()), |(_, place)| place.end)
+                    .is_ok();
+                let next =
+                    special.binary_search_by_key(&end, |(_, place)| place.start).ok().filter(|_| !is_closed);
+                blocks.push(start..next.map_or(end, |at| special[at].1.end));
             }
         }
         Some(blocks).filter(|blocks| !blocks.is_empty())
@@ -204,62 +278,42 @@ impl Search<'_> {
         messages.all(|(message, is_learned)| *is_learned || !has_role(message, "assistant"))
     }
 
-    fn omissions(&self, regions: &[Option<Region>]) -> Vec<Omission> {
-        let mut omitted = Vec::new();
-        for (at, (message, region)) in self.conversation.messages.iter().zip(regions).enumerate() {
-            let content = field(message, "content").unwrap_or_default().to_string();
-            let inline =
-                content.split_once("</think>").and_then(|(thought, _)| thought.rsplit("<think>").next());
-            let inline = inline.filter(|_| has_role(message, "assistant")).map(str::to_owned);
-            let reasoning = field(message, REASONING[0]).map(|reasoning| reasoning.to_string()).or(inline);
-            if region.is_none() && !self.text.contains(content.trim()) {
-                omitted.push(Omission::Message);
-            } else if reasoning.is_some_and(|reasoning| !self.text.contains(reasoning.trim())) {
-                omitted.push(Omission::Reasoning);
-            }
-            if self.omits_call(at) {
-                omitted.push(Omission::ToolCall);
-            }
-        }
-        if self.omits_tools() {
-            omitted.push(Omission::Tools);
-        }
-        omitted.sort_unstable();
-        omitted.dedup();
-        omitted
+    fn omissions(&self) -> Vec<Omission> {
+        let messages = || self.conversation.messages.iter().zip(&self.regions);
+        let omits = |part: fn((String, String)) -> String| {
+            messages()
+                .any(|(message, region)| !self.has(part(said_and_thought(message)).trim(), region.as_ref()))
+        };
+        let omits_result = messages()
+            .any(|(message, region)| region.is_none() && !self.has(content_of(message).trim(), None));
+        let kinds = [
+            (Omission::Message, omits_result || omits(|(said, _)| said)),
+            (Omission::Reasoning, omits(|(_, thought)| thought)),
+            (Omission::ToolCall, self.omitted_calls.contains(&true)),
+            (Omission::Tools, self.template.ignores_variable(self.conversation, "tools", self.text)),
+        ];
+        kinds.into_iter().filter(|(_, is_omitted)| *is_omitted).map(|(kind, _)| kind).collect()
     }
 
-    fn omits_call(&self, at: usize) -> bool {
-        let has =
-            |name: &str| field(&self.conversation.messages[at], name).is_some_and(|calls| calls.is_true());
-        // `function_call` is the older form in OpenAI's datasets.
-        ["tool_calls", "function_call"].into_iter().any(|name| has(name) && !self.writes_field(at, name))
+    /// Whether the text has this part of a message, as it is or as a string of JSON. Its region is the likely place.
+    fn has(&self, part: &str, region: Option<&Region>) -> bool {
+        let places = [&self.text[region.map_or(0..0, |region| region.range.clone())], self.text];
+        let escaped = || serde_json::Value::from(part).to_string();
+        places.iter().any(|text| text.contains(part) || text.contains(escaped().trim_matches('"')))
     }
 
     /// Whether a message is only a tool call that the template leaves out. Learning it would teach the model to say nothing.
     fn is_silenced(&self, at: usize) -> bool {
-        let content = field(&self.conversation.messages[at], "content");
-        content.is_none_or(|content| content.to_string().trim().is_empty()) && self.omits_call(at)
+        self.omitted_calls[at] && content_of(&self.conversation.messages[at]).trim().is_empty()
     }
+}
 
-    /// Whether the conversation defines tools, but has the same text without them.
-    fn omits_tools(&self) -> bool {
-        let mut variables = self.conversation.variables.clone();
-        variables.retain(|(name, value)| name.as_str() != Some("tools") || !value.is_true());
-        variables.len() < self.conversation.variables.len()
-            && self
-                .template
-                .render(&self.conversation.messages, &variables, false)
-                .is_ok_and(|text| text == self.text)
-    }
-
-    /// Whether the text depends on this field of message `at`.
-    fn writes_field(&self, at: usize, name: &str) -> bool {
-        let mut messages = self.conversation.messages.clone();
-        messages[at] = with(&messages[at], name, Vec::<Value>::new());
-        !self
-            .template
-            .render(&messages, &self.conversation.variables, false)
-            .is_ok_and(|text| text == self.text)
-    }
+/// The text of a message and its reasoning, which may be a part of its content.
+fn said_and_thought(message: &Value) -> (String, String) {
+    let content = field(message, "content").unwrap_or_default();
+    let content = content.as_str().unwrap_or_default();
+    let (thought, said) =
+        content.rsplit_once("</think>").filter(|_| has_role(message, "assistant")).unwrap_or(("", content));
+    let inline = thought.rsplit("<think>").next().unwrap_or_default();
+    (said.into(), field(message, REASONING[0]).map_or(inline.into(), |reasoning| reasoning.to_string()))
 }

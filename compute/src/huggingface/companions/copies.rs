@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
 use flate2::Compression;
 use flate2::read::{ZlibDecoder, ZlibEncoder};
 use serde_json::json;
 
+use crate::huggingface::TOKENIZER;
 use crate::huggingface::error::{HuggingFaceError, read_bytes};
 use crate::huggingface::file::{put, remove};
 
@@ -77,8 +78,17 @@ impl Copies {
         }
     }
 
+    pub(super) fn add_tokenizer(&mut self, path: &Path) {
+        // Without it, exports get the adapted one, which `transformers` loads alike.
+        self.add_file(path.into(), TOKENIZER);
+        self.left_out.remove(TOKENIZER);
+    }
+
     fn add(&mut self, directory: &Path, name: &str) {
-        let path = directory.join(name);
+        self.add_file(directory.join(name), name);
+    }
+
+    fn add_file(&mut self, path: PathBuf, name: &str) {
         if path.is_file() {
             let used: usize = self.encoded.values().map(String::len).sum();
             match encode(&path, MAX_ENCODED_BYTES.saturating_sub(used)) {
@@ -106,7 +116,7 @@ impl Copies {
     /// licence that is already there.
     pub(super) fn write(&self, directory: &Path) -> Result<(), HuggingFaceError> {
         let absent = licences().filter(|name| !directory.join(name).exists());
-        for name in VOCABULARIES.into_iter().map(String::from).chain(absent) {
+        for name in VOCABULARIES.into_iter().chain([TOKENIZER]).map(String::from).chain(absent) {
             let path = directory.join(&name);
             match self.encoded.get(&name) {
                 Some(text) => put(&path, |path| fs::write(path, decode(text)?))?,

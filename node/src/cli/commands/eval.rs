@@ -14,6 +14,7 @@ use crate::cli::flags::{ColumnFlag, TableFileFlags};
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::inference::evaluator;
+use crate::inference::require_validation_set;
 use crate::states::earlier::state_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -90,6 +91,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let manifest = &offline.charter.manifest;
     let texts = offline.texts()?;
     let data = data_in(&offline.folder, &offline.charter, &texts, offline.tokenizer().as_deref())?;
+    require_validation_set(&data, "name a test set with --data")?;
     // Use the training batch size, so that evaluation needs no more memory than training.
     let engine = evaluator(&offline, &offline.state, options.threads, manifest.training.batch as usize)?;
     let all = data.validation_samples();

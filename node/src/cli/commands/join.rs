@@ -65,10 +65,10 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub network: NodeFlags,
     /// If the inviting node does not answer and a reply is printed, wait up to a day for it to be accepted [default: an hour on a
-    /// terminal, and otherwise fail after 30 seconds].
+    /// terminal without --yes, and otherwise fail after 30 seconds].
     #[arg(long)]
     pub wait: bool,
-    /// Do not ask before a large commitment. Scripts are never asked.
+    /// Act as if nobody were at the terminal: do not ask before a large commitment, or wait for a reply to be accepted.
     #[arg(long)]
     pub yes: bool,
     /// Join even if the estimate exceeds the free disk space, the free memory or a limit.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
-use driftless_output::{Inputs, OutputFolder};
+use driftless_output::{Destination, Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::Invocation;
@@ -50,7 +50,12 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
         });
         return Ok(());
     }
-    let written = OutputFolder::new(out).and_then(|folder| {
+    let is_page = |name: &str| {
+        name.starts_with("driftless")
+            && std::fs::read_to_string(out.join(name)).is_ok_and(|page| page.contains("\n.TH "))
+    };
+    let written = Destination::open(out).and_then(|found| {
+        let folder = OutputFolder::at(found.with_earlier(is_page))?;
         clap_mangen::generate_to(Invocation::command(), folder.staging())?;
         folder.commit(&Inputs::default(), |_| false)
     });

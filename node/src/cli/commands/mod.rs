@@ -22,6 +22,7 @@ pub mod members;
 pub mod new;
 mod open_sessions;
 pub mod peer;
+pub(crate) mod place;
 pub mod plan;
 pub mod predict;
 pub mod preview;

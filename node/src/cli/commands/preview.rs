@@ -6,11 +6,13 @@ use clap::Args;
 use driftless_compute::Tokenizer;
 use driftless_compute::huggingface::{self, Companions, HuggingFaceError, Imported};
 use driftless_compute::sequences::Sample;
+use driftless_protocol::agreed::manifest::HeldOut;
 use serde::Serialize;
 
-use crate::cli::flags::ColumnFlag;
+use crate::cli::flags::{ColumnFlag, ValidationFlag};
 use crate::creation::hub::{Files, Hub};
 use crate::creation::source::pretrained;
+use crate::creation::validation;
 use crate::error::CommandError;
 use crate::inference::generation::end_token;
 use crate::terminal::output::Output;
@@ -40,6 +42,8 @@ pub struct PreviewArguments {
     /// The columns to read.
     #[command(flatten)]
     columns: ColumnFlag,
+    #[command(flatten)]
+    validation: ValidationFlag,
     /// A Hugging Face tokenizer.json to use instead of the model's.
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
@@ -58,6 +62,7 @@ pub struct PreviewArguments {
 struct SampleEvent<'a> {
     event: &'static str,
     spans: Vec<Span<'a>>,
+    is_validation: bool,
 }
 
 #[derive(Serialize)]
@@ -68,6 +73,9 @@ struct TokensEvent<'a> {
     is_validation: bool,
     /// The token with which the chat template ends an answer.
     end_token: Option<u32>,
+    /// What is held out, unless the dataset has a validation split. `None` is its last tenth, which `is_validation` does not mark.
+    held_out: Option<HeldOut>,
+    has_own_split: bool,
 }
 
 #[derive(Serialize)]
@@ -90,10 +98,6 @@ fn model_of(
     scratch: &Path,
     output: Output,
 ) -> Result<Model, CommandError> {
-    let tokenizer = match &options.tokenizer {
-        Some(given) => Ok(Some(given.clone())),
-        None => huggingface::find_tokenizer(folder, scratch),
-    };
     let context = match (huggingface::read_shape(folder), options.context) {
         (Err(HuggingFaceError::Unsupported { .. }), given) => given.unwrap_or(OTHER_CONTEXT),
         (shape, None) => shape?.text().map_or(0, |text| text.context),
@@ -105,11 +109,9 @@ fn model_of(
                 .map_err(|error| CommandError::Usage(format!("--context: {error}")))?
         }
     };
-    Ok(Model {
-        context,
-        tokenizer: tokenizer?,
-        companions: pretrained::companions(folder, options.tokenizer.as_deref(), scratch, output)?,
-    })
+    let (tokenizer, companions) =
+        pretrained::text_files(folder, options.tokenizer.as_deref(), scratch, output)?;
+    Ok(Model { context, tokenizer, companions })
 }
 
 pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -> Result<(), CommandError> {
@@ -120,6 +122,8 @@ pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -
     let model = model_of(options, &folder, scratch.path(), output)?;
     let reads = Reads { tokenizer: model.tokenizer.as_deref(), companions: model.companions.as_deref() };
     let dataset = Dataset::new(&data, &options.columns.names, reads)?;
+    let has_own_split = dataset.is_split()?;
+    let (dataset, held_out) = validation::apply(dataset, options.validation.value.as_ref(), false)?;
     let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;
     let most = options.samples.unwrap_or(if output.is_json() { usize::MAX } else { 3 });
     let end_token = match reads.companions.zip(reads.tokenizer).filter(|_| options.tokens) {
@@ -132,20 +136,29 @@ pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -
     // The default context is shorter than the model's only if every sample fits into it.
     let summary = dataset.samples(&mut |sample, split| {
         count += 1;
+        let is_validation = split == Split::Validation;
         if count <= most && output.is_json() && options.tokens {
-            let (tokens, is_document, is_validation) =
-                (sample.tokens(), sample.is_document(), split == Split::Validation);
-            output.object(&TokensEvent { event: "tokens", tokens, is_document, is_validation, end_token });
+            let (event, tokens, is_document) = ("tokens", sample.tokens(), sample.is_document());
+            output.object(&TokensEvent {
+                event,
+                tokens,
+                is_document,
+                is_validation,
+                end_token,
+                held_out,
+                has_own_split,
+            });
         } else if count <= most && output.is_json() {
             let spans = sample.spans(model.context).into_iter().map(|(text, learned)| Span { text, learned });
-            output.object(&SampleEvent { event: "sample", spans: spans.collect() });
+            output.object(&SampleEvent { event: "sample", spans: spans.collect(), is_validation });
         } else if count <= most {
-            shown.push(format!("\nsample {count}:\n{}", highlighted(sample, model.context)));
+            let held_out = if is_validation { " (held out)" } else { "" };
+            shown.push(format!("\nsample {count}{held_out}:\n{}", highlighted(sample, model.context)));
         }
         Ok(())
     })?;
     let context = if is_fixed { model.context } else { summary.context(model.context, false) };
-    for line in summary.notes(context)? {
+    for line in summary.notes(context)?.into_iter().chain([summary.held_out(context)]) {
         if output.is_json() { output.note(&line) } else { output.text(&line) }
     }
     shown.iter().for_each(|sample| output.text(sample));

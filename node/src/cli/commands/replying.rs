@@ -44,7 +44,9 @@ pub(super) async fn inspect(
         never = advising => never,
     };
     let has_replied = matches!(found, Some((NextStep::Reply, _)));
-    if has_replied && (options.wait || prompt::is_possible(output)) && outcome.as_ref().is_err_and(is_silence)
+    if has_replied
+        && (options.wait || !options.yes && prompt::is_possible(output))
+        && outcome.as_ref().is_err_and(is_silence)
     {
         let (wait, words) = if options.wait { (LONG_WAIT, "a day") } else { (TERMINAL_WAIT, "an hour") };
         output.note(&format!(

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use driftless_presets::settings::{self, default_tokens};
 use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
-use driftless_tables::preparation::{Prepared, load_tokenizer, sharding};
+use driftless_tables::preparation::{load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights, add_copies};
-use super::texts::{self, TextOptions};
+use super::texts::{self, TextOptions, Texts};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
 use crate::creation::outlook::Outlook;
@@ -41,7 +41,7 @@ struct Start<'a> {
     parameters: Option<Vec<f32>>,
     files: SessionFiles,
     /// The dataset of a pretrained model, which is prepared first because the context length depends on it.
-    prepared: Option<Prepared>,
+    prepared: Option<Texts>,
 }
 
 pub(in crate::creation) fn untrained(
@@ -68,17 +68,11 @@ pub(in crate::creation) fn pretrained(
     creator: Creator<'_>,
 ) -> Result<Draft, CommandError> {
     let mut weights = model.load(request, creator)?;
-    let prepared = texts::for_model(&mut weights, model, request, creator.scratch)?;
-    let preset = weights.preset(prepared.summary.has_conversations(), creator.output)?;
+    let texts = texts::for_model(&mut weights, model, request, creator.scratch)?;
+    let preset = weights.preset(texts.prepared.summary.has_conversations(), creator.output)?;
     let Weights { tokenizer, parameters, files, .. } = weights;
-    let start = Start {
-        preset,
-        columns: &model.text.columns,
-        tokenizer,
-        parameters,
-        files,
-        prepared: Some(prepared),
-    };
+    let start =
+        Start { preset, columns: &model.text.columns, tokenizer, parameters, files, prepared: Some(texts) };
     draft(start, request, seed, creator)
 }
 
@@ -90,7 +84,7 @@ fn draft(
 ) -> Result<Draft, CommandError> {
     let Start { preset, columns, tokenizer, parameters, mut files, prepared } = start;
     let (is_tuned, output) = (prepared.is_some(), creator.output);
-    let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
+    let has_prompts = prepared.as_ref().is_some_and(|texts| texts.prepared.summary.has_prompts());
     let requested = Overrides { method: Some(request.method(&preset.model)), ..request.overrides };
     let mut preset = if is_tuned { tuning::apply(requested, preset) } else { requested.apply(preset) }?;
     if request.overrides.gamma.is_none()
@@ -100,8 +94,9 @@ fn draft(
         preset = with_step_size(preset, gamma, request, output)?;
     }
     let mut config = SessionConfig { tokenizer, ..request.config(preset, creator.signer.key())? };
+    let mut held_out = None;
     if config.preset.model.is_of_texts() {
-        config.data = texts::files(prepared, &config, columns, creator)?;
+        (config.data, held_out) = texts::files(prepared, &config, columns, request, creator)?;
         if !request.sites.are_private && sharding::is_large(&config.data) {
             config.data = vec![texts::shards(&config, files.companions.is_some(), creator)?];
         }
@@ -143,6 +138,9 @@ fn draft(
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;
     }
+    let mut extensions = draft.manifest.extensions();
+    extensions.validation = held_out;
+    draft.manifest.set_extensions(extensions);
     if is_tuned && request.has_newest_rules() {
         add_copies(&mut draft.manifest, creator.scratch)?;
     }

@@ -96,17 +96,13 @@ impl Pretrained {
         let (from, Creator { scratch, output, will_run, .. }) = (&self.folder, creator);
         self.check_memory(request, will_run)?;
         let model = MappedModel::of_folder(from)?;
-        let (tokenizer, own) = match &self.text.tokenizer {
-            Some(other) => {
-                (Some(other.clone()), Some(from.join("tokenizer.json")).filter(|own| own != other))
-            }
-            None => (huggingface::find_tokenizer(from, scratch)?, None),
-        };
+        let given = self.text.tokenizer.as_deref();
+        let own = given.map(|_| from.join("tokenizer.json")).filter(|own| Some(own.as_path()) != given);
+        let (tokenizer, companions) = text_files(from, given, scratch, output)?;
         let added = match &tokenizer {
             Some(tokenizer) => added_tokens(tokenizer, own.as_deref(), model.shape(), output)?,
             None => 0..0,
         };
-        let companions = companions(from, self.text.tokenizer.as_deref(), scratch, output)?;
         let base = self.lora.map(|_| scratch.join("model.safetensors"));
         let (shape, parameters, new_tokens) = match &base {
             Some(base) => {
@@ -143,30 +139,49 @@ impl Weights {
     }
 }
 
-/// Writes the token and chat template settings of the model (or of another tokenizer) to a file for joining
-/// peers.
-pub(crate) fn companions(
+/// The tokenizer of the model (or the `given` one) as `transformers` would load it, and a file with its token and chat template
+/// settings for joining peers.
+pub(crate) fn text_files(
     from: &Path,
-    tokenizer: Option<&Path>,
+    given: Option<&Path>,
     scratch: &Path,
     output: Output,
-) -> Result<Option<PathBuf>, CommandError> {
+) -> Result<(Option<PathBuf>, Option<PathBuf>), CommandError> {
     let known = Companions::of_folder(from)?;
-    let known = match tokenizer {
-        Some(tokenizer) => known.with_tokenizer(tokenizer)?,
-        None => known,
+    let (mut tokenizer, mut known) = match given {
+        Some(given) => (Some(given.to_owned()), known.with_tokenizer(given)?),
+        None => (huggingface::find_tokenizer(from, scratch)?, known),
     };
     known.warnings().for_each(|warning| output.note(&warning));
+    warn_of_adapter(from, output);
+    if let Some(original) = &mut tokenizer {
+        let (loaded, warnings) = huggingface::as_in_transformers(original, from, &known, scratch)?;
+        warnings.iter().for_each(|warning| output.note(warning));
+        if loaded != *original {
+            known.set_exported_tokenizer(&std::mem::replace(original, loaded));
+        }
+    }
     if known.is_empty() {
-        return Ok(None);
+        return Ok((tokenizer, None));
     }
     let path = scratch.join("model-settings.json");
     known.save(&path)?;
     known.save_copies(&scratch.join(COPIES))?;
-    Ok(Some(path))
+    Ok((tokenizer, Some(path)))
 }
 
-/// Names the vocabularies and licences that [`companions`] has written, if there are any.
+/// Warns if the model's folder also has an adapter.
+pub(crate) fn warn_of_adapter(model: &Path, output: Output) {
+    if model.join("adapter_config.json").exists() {
+        output.note(&format!(
+            "warning: {} also has a PEFT adapter, which transformers would apply and Driftless does not; merge it into the model \
+             first, or remove its files",
+            model.display()
+        ));
+    }
+}
+
+/// Names the vocabularies and licences that [`text_files`] has written, if there are any.
 pub(super) fn add_copies(manifest: &mut Manifest, scratch: &Path) -> Result<(), CommandError> {
     let path = scratch.join(COPIES);
     if path.is_file() {

@@ -40,7 +40,15 @@ pub(super) fn instead(
         let is_masked = request.overrides.codec == Some(Codec::Masked);
         let masked = if is_masked { " --secure-aggregation" } else { "" };
         let (epochs, batch) = (flag("epochs", request.epochs), flag("batch", request.overrides.batch));
-        [&epochs, &batch, &flag("seed", request.seed), private, masked].concat()
+        [
+            &epochs,
+            &batch,
+            &flag("validation", request.validation.as_ref()),
+            &flag("seed", request.seed),
+            private,
+            masked,
+        ]
+        .concat()
     });
     if let Some(Budget { terms, unit, .. }) = request.and_then(|request| request.privacy) {
         let (budget, noise, clip, delta) = (terms.budget, terms.noise, terms.clip, terms.delta);

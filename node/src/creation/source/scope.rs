@@ -20,6 +20,7 @@ pub(crate) enum Scope {
     Dataset,
     Tokenizer,
     TextColumns,
+    Validation,
     Schema,
     Workbook,
     Sites,
@@ -77,6 +78,10 @@ impl Scope {
                 "to a language model, or to a manifest that names a tokenizer",
             ),
             Scope::TextColumns => (is_text, "to a language model without --manifest"),
+            Scope::Validation => (
+                is_new && (is_text || matches!(source, Script(_))) && request.has_newest_rules(),
+                "to a new session of a language model, without --manifest and --rules",
+            ),
             Scope::Schema => (
                 makes_schema,
                 "to a table whose columns are still to be described (for one that was not recognized, add --model mlp)",

@@ -77,6 +77,8 @@ impl Script {
 
         let mut extensions = self.validation_settings(request)?;
         extensions.statistics = statistics;
+        extensions.validation =
+            request.validation.as_ref().and_then(|given| given.extension(request.sites.are_private));
         extensions.epoch_samples =
             (request.sites.are_private && request.has_newest_rules()).then_some(samples);
         let mut outline = outline(&config, &data);

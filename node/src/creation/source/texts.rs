@@ -3,11 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use driftless_compute::{DataError, LanguageShape};
+use driftless_protocol::agreed::manifest::HeldOut;
 use driftless_tables::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights};
 use crate::creation::config::{self, SessionConfig, TermsError};
 use crate::creation::request::{Creator, Request};
+use crate::creation::validation::{self, Validation};
 use crate::error::CommandError;
 
 /// How a language model's dataset is read.
@@ -18,37 +20,59 @@ pub(crate) struct TextOptions {
     pub columns: Vec<String>,
 }
 
+/// A prepared dataset, and the manifest's extension for its validation set.
+pub(super) struct Texts {
+    pub prepared: Prepared,
+    pub held_out: Option<HeldOut>,
+}
+
+fn prepare(
+    request: &Request,
+    columns: &[String],
+    reads: Reads<'_>,
+    scratch: &Path,
+) -> Result<Texts, CommandError> {
+    let dataset = Dataset::new(&request.data, columns, reads)?;
+    let of_older_rules = (!request.has_newest_rules()).then_some(&Validation::LastTenth);
+    let (dataset, held_out) = validation::apply(
+        dataset,
+        request.validation.as_ref().or(of_older_rules),
+        request.sites.are_private,
+    )?;
+    Ok(Texts { prepared: dataset.prepare(scratch)?, held_out })
+}
+
 /// Prepares the dataset for a pretrained model, and fits the model's context length to it.
 pub(super) fn for_model(
     weights: &mut Weights,
     model: &Pretrained,
     request: &Request,
     scratch: &Path,
-) -> Result<Prepared, CommandError> {
+) -> Result<Texts, CommandError> {
     let reads =
         Reads { tokenizer: weights.tokenizer.as_deref(), companions: weights.files.companions.as_deref() };
-    let prepared = Dataset::new(&request.data, &model.text.columns, reads)?.prepare(scratch)?;
+    let texts = prepare(request, &model.text.columns, reads, scratch)?;
     if let (None, Some(language)) = (model.context, weights.shape.language()) {
-        let window = prepared.summary.context(language.window, request.sites.are_private);
+        let window = texts.prepared.summary.context(language.window, request.sites.are_private);
         weights.shape = LanguageShape { window, ..language }.into();
     }
-    Ok(prepared)
+    Ok(texts)
 }
 
-/// The files to store. They are prepared here unless that was done for a pretrained model.
+/// The files to store, and what is held out of them. They are prepared here unless that was done for a pretrained model.
 pub(super) fn files(
-    prepared: Option<Prepared>,
+    texts: Option<Texts>,
     config: &SessionConfig,
     columns: &[String],
-    creator: Creator<'_>,
-) -> Result<Vec<PathBuf>, CommandError> {
+    request: &Request,
+    Creator { scratch, output, .. }: Creator<'_>,
+) -> Result<(Vec<PathBuf>, Option<HeldOut>), CommandError> {
     let reads = Reads { tokenizer: config.tokenizer.as_deref(), companions: None };
-    let Prepared { files, summary } = match prepared {
-        Some(prepared) => prepared,
-        None => Dataset::new(&config.data, columns, reads)?.prepare(creator.scratch)?,
-    };
-    summary.notes(config.preset.model.context() as usize)?.iter().for_each(|line| creator.output.note(line));
-    Ok(files)
+    let Texts { prepared: Prepared { files, summary }, held_out } =
+        texts.map_or_else(|| prepare(request, columns, reads, scratch), Ok)?;
+    let context = config.preset.model.context() as usize;
+    summary.notes(context)?.iter().chain([&summary.held_out(context)]).for_each(|line| output.note(line));
+    Ok((files, held_out))
 }
 
 /// Shards the prepared files of a shared dataset, and returns the index.

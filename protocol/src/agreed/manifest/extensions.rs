@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::need;
 use super::planned_link::PlannedLink;
-use super::{Admission, DataFile, FastRounds, Manifest, ManifestError, Origin, Schema};
+use super::{Admission, DataFile, FastRounds, HeldOut, Manifest, ManifestError, Origin, Schema};
 use crate::agreed::committee::{Committee, MAX_SEATS};
 use crate::agreed::election::FEWEST;
 use crate::agreed::membership::MAX_MEMBERS;
@@ -102,6 +102,8 @@ pub struct Extensions {
     pub flexible_steps: bool,
     /// The licences and the further vocabulary files of a pretrained model, which its exports get.
     pub copied_files: Option<DataFile>,
+    /// What is held out of a language model's dataset, if that is not its last tenth.
+    pub validation: Option<HeldOut>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -188,6 +190,7 @@ impl Extensible for Extensions {
             drift_correction,
             flexible_steps,
             copied_files,
+            validation,
             #[cfg(test)]
             example,
         } = self;
@@ -228,6 +231,7 @@ impl Extensible for Extensions {
             Field { name: "drift_correction", since: Version(0, 4, 0), value: drift_correction },
             Field { name: "flexible_steps", since: Version(0, 4, 0), value: flexible_steps },
             Field { name: "copied_files", since: Version(0, 4, 0), value: copied_files },
+            Field { name: "validation", since: Version(0, 5, 0), value: validation },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -361,6 +365,7 @@ impl Manifest {
             ..
         } = self.extensions();
         planned_link.map_or(Ok(()), PlannedLink::check)?;
+        self.extensions().validation.map_or(Ok(()), HeldOut::check)?;
         if let Some(seats) = seats {
             let is_elected = matches!(self.committee, Committee::Elected { .. });
             let fits = is_elected && (FEWEST..=MAX_SEATS).contains(&seats.into());

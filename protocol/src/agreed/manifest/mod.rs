@@ -28,6 +28,7 @@ mod extensions;
 mod external;
 mod fast_rounds;
 mod features;
+mod held_out;
 mod masked;
 mod origin;
 mod planned_link;
@@ -60,6 +61,8 @@ pub use extensions::{Extended, Extensions, TimedRounds};
 pub use fast_rounds::FastRounds;
 #[doc(hidden)]
 pub use features::Features;
+#[doc(hidden)]
+pub use held_out::HeldOut;
 pub use origin::{Accompanied, Origin, Parent};
 #[doc(hidden)]
 pub use planned_link::PlannedLink;

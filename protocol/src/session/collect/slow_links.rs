@@ -59,7 +59,7 @@ impl SlowLinks {
             ));
         } else if cx.charter.administrator(&cx.state.control).is_none_or(|owner| owner == cx.me) {
             cx.warn(format!(
-                "peer {} {finding}, and the others do not wait for it. It needs a faster link; if no peer can follow, check this \
+                "peer {} {finding}, and the others do not wait for it. It needs a faster link, unless its disk is full or its machine is busy; if no peer can follow, check this \
                  machine's uplink and --up. Otherwise {successor}",
                 peer.short()
             ));

@@ -21,6 +21,8 @@ impl Driver {
                 Ok(ExtendedMessage::Metrics(metrics, named)) => {
                     self.validation_received(from, metrics, named)
                 }
+                Ok(ExtendedMessage::TooSlow(peer))
+                    if peer == self.parts.control.key() && self.had_disk_trouble() => {}
                 Ok(message) if self.parts.members.hears(&from) => {
                     self.session.handle_extended(self.now(), ExtendedInput::Message(from, message))
                 }

@@ -78,6 +78,8 @@ pub(super) struct Reporter {
     speed: u32,
     warning: Option<String>,
     disk: Option<String>,
+    /// When the disk last became unwritable or writable.
+    disk_changed: Option<Instant>,
     scene: Scene,
     /// The current obstacle to training and its start time; `reported` is the last one reported.
     obstacle: Option<(Obstacle, Time)>,
@@ -101,6 +103,7 @@ impl Reporter {
             speed: 0,
             warning: None,
             disk: None,
+            disk_changed: None,
             scene,
             obstacle: None,
             reported: None,
@@ -202,6 +205,11 @@ impl Driver {
         }
     }
 
+    /// Whether the disk explains why this peer has been late. A voter notices that only some rounds later.
+    pub(super) fn had_disk_trouble(&self) -> bool {
+        self.reporter.disk_changed.is_some_and(|at| at.elapsed() < Duration::from_secs(300))
+    }
+
     /// Reports that the store has become unwritable, or writable again.
     pub(super) fn store_trouble(&mut self) {
         let trouble = self.trouble.borrow_and_update().clone();
@@ -216,7 +224,7 @@ impl Driver {
         // The driver is blocked on the disk and must not also block on the event's reader.
         let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait: None };
         let _ = self.reporter.events.try_send(event);
-        self.reporter.disk = trouble;
+        (self.reporter.disk, self.reporter.disk_changed) = (trouble, Some(Instant::now()));
         // Publish now: the driver is blocked on the disk, so no later update may come.
         self.reporter.last = None;
         self.reporter.stale = true;

@@ -24,15 +24,18 @@ mod tables;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use driftless_output::Inputs;
+use driftless_output::{Destination, Inputs, OutputFolder};
 
 use super::{CommandError, threads};
-use crate::report::{check_folder, write_file};
+use crate::report::{folder, write_file};
 use crate::scenario::{Scenario, ScenarioError};
 use grid::{Grid, Shard};
 use runs::{Finished, Point};
 
 pub use grid::Axis;
+
+/// The files of a report, beside its figures.
+const REPORT: [&str; 3] = ["sweep.csv", "curves.csv", "index.html"];
 
 /// Arguments of `sweep`.
 #[derive(Debug, clap::Args)]
@@ -96,8 +99,11 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
     // Every combination is checked before the first one runs.
     let points = Point::all(&grid, extra.shard, path, &out).map_err(wrong)?;
     for point in &points {
-        check_folder(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
+        folder::check(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
     }
+    open_report(&out, &[])
+        .and_then(|found| found.check(&Inputs::new([path]), |name| REPORT.contains(&name)))
+        .map_err(|error| CommandError::Failed(format!("{}: {error}", out.display())))?;
     let failed =
         |error| CommandError::Failed(format!("cannot renumber the runs in {}: {error}", out.display()));
     stored::set_aside(&grid, path, &out).map_err(failed)?;
@@ -151,22 +157,27 @@ fn warn_about_ineffective_axes(axes: &[Axis], runs: &[Finished]) {
     }
 }
 
+/// A release without a record has written the report and its `figures` if the folder has a table of runs and their page.
+fn open_report(out: &Path, figures: &[&str]) -> std::io::Result<Destination> {
+    let is_sweep = out.join("sweep.csv").is_file()
+        && std::fs::read_to_string(out.join("index.html")).is_ok_and(|page| page.contains("/report.html"));
+    Ok(Destination::open(out)?
+        .with_earlier(|name| is_sweep && (REPORT.contains(&name) || figures.contains(&name))))
+}
+
 fn write_report(out: &Path, scenario: &Path, axes: &[Axis], runs: &[Finished]) -> Result<(), String> {
     let read = runs.iter().flat_map(|run| run.point.scenario.input_files());
     let inputs = Inputs::new(read.collect::<BTreeSet<_>>()).and([scenario]);
-    let write = |name: &str, text: &str| write_file(&out.join(name), text, &inputs);
-    write("sweep.csv", &tables::runs_csv(axes, runs))?;
-    write("curves.csv", &tables::curves_csv(axes, runs))?;
-    let report = page::report(axes, runs)?;
+    let (report, failed) = (page::report(axes, runs)?, |error| format!("{}: {error}", out.display()));
+    let figures: Vec<&str> = report.figures.iter().map(|(name, _)| &name[..]).collect();
+    let folder = open_report(out, &figures).and_then(OutputFolder::at).map_err(failed)?;
+    let write = |name: &str, text: &str| write_file(&folder.staging().join(name), text, &Inputs::default());
+    let texts = [tables::runs_csv(axes, runs), tables::curves_csv(axes, runs), report.html.clone()];
+    REPORT.iter().zip(&texts).try_for_each(|(name, text)| write(name, text))?;
     for (name, svg) in &report.figures {
-        match svg {
-            Some(svg) => write(name, svg)?,
-            // The figure of an earlier sweep must not pass for one of this sweep.
-            None if inputs.check(&out.join(name)).is_ok() => drop(std::fs::remove_file(out.join(name))),
-            None => {}
-        }
+        svg.iter().try_for_each(|svg| write(name, svg))?;
     }
-    write("index.html", &report.html)?;
+    folder.commit(&inputs, |_| false).map_err(failed)?;
     eprintln!("wrote the report to {}", out.join("index.html").display());
     Ok(())
 }

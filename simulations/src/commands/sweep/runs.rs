@@ -15,7 +15,7 @@ use super::marks::{Mark, marks};
 use super::settings::{Settings, fingerprint, settings};
 use super::stored::{self, SETTINGS, identity};
 use crate::commands::living::simulate;
-use crate::report::{Run, remove_optional_files, write_file};
+use crate::report::{self, Run, write_file};
 use crate::scenario::{Plan, Scenario, ScenarioError};
 
 /// The file in a run's folder that says how the program trained it; see [`crate::fingerprint`].
@@ -168,9 +168,7 @@ impl Point {
             world: &world,
         };
         self.replace(|| {
-            run.write(&self.folder, false)?;
-            plan.save_manifest(&self.folder, &self.inputs)?;
-            self.scenario.model_output().save(&world, &self.folder, &self.inputs)?;
+            run.save(&plan, &self.scenario.model_output(), &self.folder, &self.inputs, false)?;
             write_file(&self.folder.join(FINGERPRINT), &fingerprint, &Inputs::default())
         })
     }
@@ -180,8 +178,9 @@ impl Point {
         let failed =
             |error| format!("cannot copy {} to {}: {error}", folder.display(), self.folder.display());
         self.replace(|| {
-            remove_optional_files(&self.folder)?;
-            stored::copy(folder, &self.folder).map_err(failed)
+            report::folder::replace(&self.folder, &self.inputs, |staging| {
+                stored::copy(folder, staging).map_err(failed)
+            })
         })
     }
 

@@ -38,12 +38,22 @@ fn decode(bytes: &[u8]) -> String {
     }
 }
 
+/// Whether a cell is like `#DIV/0!`, `#NAME?` or `#N/A`.
+fn is_spreadsheet_error(cell: &str) -> bool {
+    let is_code =
+        cell.ends_with(['!', '?']) && !cell.contains(|sign: char| sign.is_lowercase() || sign == ' ');
+    is_code || cell.eq_ignore_ascii_case("#n/a")
+}
+
 /// Blanks comments, which a spreadsheet may have quoted, and rows of empty cells. Line numbers stay the same.
 fn without_comments(text: &str) -> String {
     let mut kept = String::new();
     for line in text.replace("\r\n", "\n").split(['\n', '\r']) {
         let is_blank = line.chars().all(|character| character == ' ' || SEPARATORS.contains(character));
-        if !is_blank && !line.trim_start_matches('"').starts_with('#') {
+        let first =
+            line.trim_start_matches('"').split(['"', ',', ';', '\t']).next().unwrap_or_default().trim_end();
+        let is_comment = first.starts_with('#') && !is_spreadsheet_error(first);
+        if !is_blank && !is_comment {
             kept.push_str(line);
         }
         kept.push('\n');
@@ -86,7 +96,9 @@ impl Table {
     }
 
     fn column(&self, name: &str) -> Option<usize> {
-        self.header.iter().position(|column| column == name)
+        let find =
+            |is_same: fn(&str, &str) -> bool| self.header.iter().position(|column| is_same(column, name));
+        find(|one, other| one == other).or_else(|| find(str::eq_ignore_ascii_case))
     }
 
     /// Parses a cell of the row with this index. Returns `None` if it is missing or there is no such column.

@@ -14,6 +14,8 @@ use crate::scenario::{Duration, Scenario, ScenarioError, moment, wrong};
 use crate::setup::{PeerSetup, Setup};
 
 const COLUMNS: [&str; 5] = ["time", "peer", "online", "up", "down"];
+/// Columns for people. Any other name may be a misspelling.
+const REMARKS: [&str; 7] = ["note", "notes", "comment", "comments", "remark", "remarks", "description"];
 /// The most changes that a trace may cause, over all peers and repetitions.
 const MAX_CHANGES: u64 = 5_000_000;
 const OUTAGE: Rate = Rate::bytes_per_second(SLOWEST_LINK);
@@ -92,9 +94,12 @@ impl Scenario {
 fn read(table: &Table, count: usize) -> Result<Vec<Change>, ScenarioError> {
     // pandas writes its index as an unnamed first column, and spreadsheets add empty ones.
     let is_unused = |at: usize| at == 0 || table.rows.iter().all(|row| row[at].is_empty());
-    let is_known = |at: usize, name: &str| COLUMNS.contains(&name) || (name.is_empty() && is_unused(at));
+    let is_known = |at: usize, name: &str| {
+        COLUMNS.iter().chain(&REMARKS).any(|known| table.column(known) == Some(at))
+            || (name.is_empty() && is_unused(at))
+    };
     if let Some((_, unknown)) = table.header.iter().enumerate().find(|&(at, name)| !is_known(at, name)) {
-        return Err(table.wrong(format!("unknown column {unknown:?}: use {}", COLUMNS.join(", "))));
+        return Err(table.wrong(format!("unknown column {unknown:?}: use {}, or notes", COLUMNS.join(", "))));
     }
     let peer = |text: &str| {
         let reason = || format!("expected a number below the group's `count` of {count}, found {text:?}");

@@ -90,6 +90,9 @@ fn a_mistake_names_its_file_row_and_column() {
         (format!("{TRACE}trace-repeat = \"5s\""), format!("{TRACE}fails-every = \"1h\""));
     let cases = [
         (TRACE, "time,onlin\n0,1\n", "file.csv: unknown column \"onlin\""),
+        (TRACE, "Time,ONLINE,Remarks\n0,1,up\n#DIV/0!,0,\n", "row 2 below the header, column \"time\""),
+        (TRACE, "time,online\n0,1\n\"#N/A\",0\n", "row 2 below the header, column \"time\""),
+        (TRACE, "time,Time\n0,1\n", "unknown column \"Time\""),
         (TRACE, "time,\n0,1\n", "unknown column \"\""),
         (TRACE, "time,up,up\n0,,\n", "\"up\" appears twice"),
         (TRACE, "time,online\n", "no rows"),

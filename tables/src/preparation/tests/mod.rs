@@ -1,8 +1,10 @@
 //! What a session learns from a dataset, shown with the learned text in [[double brackets]].
 
+mod fields;
 mod formats;
 mod packing;
 mod templates;
+mod validation;
 
 use std::path::{Path, PathBuf};
 

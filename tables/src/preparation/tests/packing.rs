@@ -25,7 +25,7 @@ impl Model {
         Dataset::new(&[path], &[], self.reads()).unwrap().prepare(&self.folder.path().join("own")).unwrap()
     }
 
-    fn open(&self, files: &[PathBuf], context: usize) -> Result<Corpus, String> {
+    pub(super) fn open(&self, files: &[PathBuf], context: usize) -> Result<Corpus, String> {
         let tokenizer = Tokenizer::load(&self.tokenizer).unwrap();
         Corpus::tokenised(files, &tokenizer, self.folder.path(), context, [1; 32])
             .map_err(|error| error.to_string())

@@ -1,6 +1,6 @@
 //! Exports an external model as one safetensors file.
 
-use driftless_output::OutputFolder;
+use driftless_output::ModelFolder;
 use driftless_script::model_file::{self, WEIGHTS, Written};
 use serde_json::json;
 
@@ -11,7 +11,13 @@ use crate::terminal::output::Output;
 use driftless_runtime::engine::tensor_table;
 use driftless_runtime::offline::Offline;
 
-pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
+/// Adds the weights to the `folder`, and commits it.
+pub(super) fn run(
+    offline: &Offline,
+    options: &Options,
+    folder: ModelFolder,
+    output: Output,
+) -> Result<(), CommandError> {
     if options.dtype.is_some() || options.adapters.is_some() {
         return Err(CommandError::Usage(
             "--dtype and --adapters apply only to built-in language models".into(),
@@ -21,10 +27,9 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     parameters.drain(offline.charter.manifest.added_values());
     let table = tensor_table::read(&offline.companions().unwrap_or_default(), parameters.len() as u64);
     let table = table.map_err(CommandError::Failed)?;
-    let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     let written = model_file::write(&table, &parameters, offline.folder.path(), folder.staging());
     let Written { has_local, has_rest, is_whole } = written.map_err(CommandError::Failed)?;
-    folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
+    files::commit(folder, out, output)?;
     if has_local {
         output.note("note: the file also has this peer's latest local layers and its own buffers, which no privacy budget covers");
     } else if has_rest && offline.charter.manifest.data.is_private() {

@@ -5,13 +5,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use driftless_output::OutputFolder;
 use safetensors::Dtype;
 use safetensors::tensor::TensorView;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::{Options, external, is_saved_by_transformers, is_superseded, keep_licences};
+use super::{Options, external, stage};
 use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -34,34 +33,18 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
             "a session of `finetune` is exported without --dtype, and has --adapters only with --lora";
         return Err(CommandError::Usage(reason.into()));
     }
-    let out = &options.out;
-    if is_saved_by_transformers(out) {
-        return Err(CommandError::Failed(format!(
-            "cannot export to {}: that would damage the complete model in it; give a new or empty folder with --out",
-            out.display()
-        )));
-    }
-    let folder = OutputFolder::new(out).map_err(files::failed(out))?;
-    let subfolders = copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
-    keep_licences(folder.staging(), out, output)?;
-    if let Some(base) = &options.adapters {
-        write_adapters(offline, base, folder.staging())?;
-    }
-    // The weights of an earlier export stay until the new ones replace them.
-    let is_stale =
-        |name: &str| name != "model.safetensors" && is_superseded(name, options.adapters.is_some());
-    folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(out))?;
-    for name in subfolders {
-        copy_files(&companions(offline).join(&name), &out.join(&name)).map_err(files::failed(out))?;
-    }
-    if options.adapters.is_none() {
-        if !out.join("config.json").exists() {
+    let (out, folder) = (&options.out, stage(offline, options)?);
+    copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
+    let Some(base) = &options.adapters else {
+        if !folder.staging().join("config.json").exists() {
             let other = if has_adapters { ", and `export --adapters MODEL` one that PEFT loads" } else { "" };
             output
                 .note(&format!("note: the `finetune` command saves a folder that transformers loads{other}"));
         }
-        return external::run(offline, options, output);
-    }
+        return external::run(offline, options, folder, output);
+    };
+    write_adapters(offline, base, folder.staging())?;
+    files::commit(folder, out, output)?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
@@ -75,19 +58,17 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     Ok(())
 }
 
-/// Copies the files of a folder, and returns the names of its subfolders.
-fn copy_files(from: &Path, to: &Path) -> io::Result<Vec<PathBuf>> {
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
-    let mut subfolders = Vec::new();
     for entry in fs::read_dir(from)? {
-        let name = PathBuf::from(entry?.file_name());
+        let name = entry?.file_name();
         if from.join(&name).is_dir() {
-            subfolders.push(name);
+            copy_files(&from.join(&name), &to.join(&name))?;
         } else {
             fs::copy(from.join(&name), to.join(&name))?;
         }
     }
-    Ok(subfolders)
+    Ok(())
 }
 
 fn write_adapters(offline: &Offline, base: &str, into: &Path) -> Result<(), CommandError> {

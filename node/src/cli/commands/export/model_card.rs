@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
+use driftless_compute::huggingface::Quantization;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::agreed::manifest::Held;
@@ -13,14 +14,13 @@ use super::{Options, privacy};
 use crate::daemon::summary::{Summary, Validation};
 use crate::error::CommandError;
 use crate::terminal::files;
+use driftless_runtime::engine::{map_base, shape_of};
 use driftless_runtime::offline::Offline;
 use driftless_runtime::offline::verify;
 use driftless_runtime::session::left_out::LeftOut;
 
 /// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";
-/// A model card without this line was written by hand and is not overwritten.
-const MARK: &str = "<!-- `driftless export` writes this file anew as long as this line is in it. -->";
 
 /// The title, the table of facts and any section on differential privacy. `facts` are the table's rows about the model.
 pub(super) fn opening(offline: &Offline, options: &Options, facts: &str) -> Result<String, CommandError> {
@@ -88,12 +88,9 @@ pub(super) fn credits(offline: &Offline) -> String {
     format!("\n## Contributors\n\n| Name | Key | Tokens |\n|---|---|---|\n{rows}")
 }
 
-/// Writes the model card of a language model, unless a hand-written one exists.
+/// Writes the model card of a language model.
 pub(super) fn write(staging: &Path, offline: &Offline, options: &Options) -> Result<(), CommandError> {
     let path = options.out.join(CARD);
-    if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
-        return Ok(());
-    }
     let credits = if options.credits { credits(offline) } else { String::new() };
     std::fs::write(staging.join(CARD), card(offline, options)? + &credits).map_err(files::failed(&path))
 }
@@ -101,6 +98,9 @@ pub(super) fn write(staging: &Path, offline: &Offline, options: &Options) -> Res
 fn card(offline: &Offline, options: &Options) -> Result<String, CommandError> {
     let manifest = &offline.charter.manifest;
     let beginning = match manifest.origin.pages() {
+        _ if let Some(bits) = base_bits(offline) => {
+            &format!("a pretrained model, quantized to {bits} bits and fine-tuned with LoRA")
+        }
         _ if manifest.origin.base().is_some() => "a pretrained model, fine-tuned with LoRA",
         [] => "random parameters",
         _ if manifest.origin.parent().is_some() => "the state of another session",
@@ -134,7 +134,17 @@ fn card(offline: &Offline, options: &Options) -> Result<String, CommandError> {
         manifest.model.context(),
     );
     let opening = opening(offline, options, &facts)?;
-    Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{opening}"))
+    Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{opening}"))
+}
+
+/// The value of `--base-bits`, if it was given.
+fn base_bits(offline: &Offline) -> Option<u8> {
+    let shape = shape_of(&offline.charter.manifest.model);
+    Some(if map_base(offline.base().as_deref(), &shape).ok()??.quantization()? == Quantization::Int8 {
+        8
+    } else {
+        4
+    })
 }
 
 /// The manifest's peak learning rate, and the owner's changes of it.

@@ -1,7 +1,6 @@
 //! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
 use driftless_compute::Data;
-use driftless_output::OutputFolder;
 use driftless_protocol::agreed::manifest::Schema;
 use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx_as, output_name};
 use serde_json::{Value, json};
@@ -26,11 +25,6 @@ use driftless_runtime::privacy::small_counts::{SmallCounts, rounded};
 const MODEL: &str = "model.onnx";
 const WEIGHTS: &str = "model.safetensors";
 const TERMS: &str = "model.json";
-
-/// Whether an earlier export may have left a file of this name.
-pub(super) fn is_exported(name: &str) -> bool {
-    [MODEL, WEIGHTS, TERMS, CARD].contains(&name)
-}
 
 /// Writes the folder.
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
@@ -58,7 +52,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let measured = rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor));
     let (quality, lines) = measured.map(|measured| shown_metrics(offline, measured)).unzip();
     let class_shares = offline.charter.manifest.extensions().class_shares;
-    let folder = OutputFolder::new(out).map_err(files::failed(out))?;
+    let folder = super::stage(offline, options)?;
     let put = |name: &str, bytes: &[u8]| {
         std::fs::write(folder.staging().join(name), bytes).map_err(files::failed(&out.join(name)))
     };
@@ -90,7 +84,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         options.credits.then(|| model_card::credits(offline)),
     ];
     put(CARD, sections.into_iter().flatten().collect::<String>().as_bytes())?;
-    folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
+    files::commit(folder, out, output)?;
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
     output.result(&object, || {

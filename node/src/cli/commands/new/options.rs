@@ -10,7 +10,7 @@ use driftless_protocol::method::{Combine, MethodName};
 
 use crate::cli::commands::EarlierFlags;
 use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
-use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
+use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, ValidationFlag, base_bits};
 use driftless_network::bandwidth::Rate;
 
 /// Create a session, print its invitation and start training.
@@ -143,6 +143,8 @@ pub(crate) struct Options {
     pub tokenizer: Option<PathBuf>,
     #[command(flatten)]
     pub columns: ColumnFlag,
+    #[command(flatten)]
+    pub validation: ValidationFlag,
     #[command(flatten)]
     pub table: TableFlags,
     /// Use secure aggregation: updates are masked so that only the sum of each round is revealed. A round has

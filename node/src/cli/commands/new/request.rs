@@ -55,6 +55,7 @@ impl Options {
             source,
             data: driftless_compute::with_labels(&self.data),
             hub_datasets: Vec::new(),
+            validation: self.validation.value.clone(),
             seed: self.seed,
             rules: self.rules,
             declines_recovery: self.no_recovery,
@@ -124,7 +125,7 @@ impl Options {
         let Options {
             name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _, no_recovery: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
-            batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
+            batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
             group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction,
             table: TableFlags {
@@ -145,6 +146,7 @@ impl Options {
             ("--base-bits", base_bits.is_some(), Scope::Pretrained),
             ("--tokenizer", tokenizer.is_some(), Scope::Tokenizer),
             ("--column", !columns.names.is_empty(), Scope::TextColumns),
+            ("--validation", validation.value.is_some(), Scope::Validation),
             ("--epochs", epochs.is_some(), Scope::Epochs),
             ("--seed", seed.is_some(), Scope::Seed),
             ("--rules", rules.is_some(), Scope::Rules),
