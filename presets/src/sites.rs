@@ -37,7 +37,9 @@ pub fn set_method(outline: &mut Manifest, requested: &Requested, corrects_drift:
     }
     if corrects_drift && !requested.adds_noise && trained <= MOST_CORRECTED && outline.may_correct_drift() {
         outline.method.set_fragments(fragments);
-        extend(outline, |extensions| extensions.drift_correction = Some(trained));
+        extend(outline, |extensions| {
+            (extensions.drift_correction, extensions.bounded_gradients) = (Some(trained), true)
+        });
         let added = outline.added_values().len() as u64;
         if let Model::External(shape) = &mut outline.model {
             shape.parameters += added;

@@ -49,7 +49,9 @@ def _as_flag(held_out: dict[str, float] | None) -> str:
     return str(next(iter(held_out.values()))) if held_out else "last"
 
 
-def _samples(arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None) -> Iterator[dict[str, Any]]:
+def _samples(
+    arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None
+) -> Iterator[dict[str, Any]]:
     """The samples as the program reads and tokenizes them. Its notes go to the terminal."""
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -197,7 +199,7 @@ class _Trainer:
         if arguments.join:
             return join(arguments.join, self.model, self._optimizer, **options)
         options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
-        options["validation"] = None if data.held_out == "last" else data.held_out
+        options["validation"] = None if data.held_out == "last" else arguments.validation or data.held_out
         return create(arguments.name, self.model, self._optimizer, dataset_size=len(data.training), **options)
 
     def train(self, peer: Peer) -> None:
@@ -230,10 +232,11 @@ def _open(
     raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
 
 
-def _stored_validation(arguments: argparse.Namespace) -> str | None:
-    """A session of an earlier release has held out the last tenth."""
+def _validation(arguments: argparse.Namespace, options: dict[str, Any]) -> str | None:
+    """The value of --validation. Sessions of earlier releases and rules hold out the last tenth."""
     before = None if arguments.join else options_of(arguments.dir, arguments.name)
-    return "last" if before is not None and "validation" not in before else None
+    is_earlier = (before is not None and "validation" not in before) or options.get("rules", "7") != "7"
+    return arguments.validation or ("last" if is_earlier else None)
 
 
 def _output_folder(arguments: argparse.Namespace) -> Path:
@@ -252,7 +255,7 @@ def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, An
     _check_memory(arguments, base, settings.device)
     positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
     context = arguments.context or min(positions, _LONGEST_CONTEXT)
-    data = _dataset(_samples(arguments, base, context, arguments.validation or _stored_validation(arguments)), context)
+    data = _dataset(_samples(arguments, base, context, _validation(arguments, options)), context)
     trainer, peer = _open(arguments, settings, base, data, options)
     with peer:
         # A joiner learns only now what the session holds out. A site's own choice concerns no other.

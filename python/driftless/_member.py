@@ -28,6 +28,7 @@ from driftless._rates import RateScale
 from driftless._simulation import simulated_peer
 from driftless._staging import Staging
 from driftless._validation import Metrics
+from driftless._withheld import Withheld
 
 # A GradScaler skips single steps. This many in a row are worth a warning.
 MAX_SKIPPED_STEPS = 20
@@ -53,6 +54,7 @@ class Member:
         self._scales: list[RateScale] = []
         self._drift = Drift((), ())
         self._normalization = Normalization(torch.nn.Module(), (), group, Path())
+        self._withheld: Withheld | None = None
         self._last_loss = 0.0
         self._skipped = 0
         self.unsent_steps = 0
@@ -66,7 +68,10 @@ class Member:
         self._fresh_states = [FreshState(optimizer) for optimizer in optimizers]
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
-            parameters.arrange(self.description, self.group.lead(lambda: has_taken_part(self.node)))
+            is_new = not self.group.lead(lambda: has_taken_part(self.node))
+            parameters.arrange(self.description, not is_new)
+            if self.description.get("statistics") and self.description.get("samples") is None:
+                self._withheld = Withheld(parameters, self.description, self.group, is_new)
         if self.description.get("drift_correction"):
             own, marker = parameters.exchanged(), Path(self.description["folder"], "fixed-statistics")
             self._drift = Drift([own[one["name"]] for one in self.description["tensors"]], optimizers)
@@ -201,6 +206,8 @@ class Member:
 
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
+        if self._withheld is not None:
+            self._withheld.review()
         # A script waits for this after every order, and each operation on a tensor would add to that.
         means = array("f", self.group.mean([loss.item() for loss in losses]))
         self._count_skipped(means)
@@ -261,6 +268,8 @@ class Member:
         for scale in self._scales:
             scale.remove()
         self._drift.remove()
+        if self._withheld is not None:
+            self._withheld.remove()
         self._normalization.release()
         # After an error, other ranks may not take part in collective operations.
         can_save = error is None or (not isinstance(error, Exception) and self.group.size == 1)

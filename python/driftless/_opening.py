@@ -4,7 +4,6 @@ import base64
 import binascii
 import json
 import os
-import re
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -23,8 +22,6 @@ _NODE_OPTIONS = {
     *("keep_history", "candidate", "writes_per_day", "folder_moved", "verbose", "tensorboard"),
 }
 _PREFIX = "driftless1-"
-# The node's ten-record rule.
-_MIN_RECORDS = 10
 
 # There is no connection if the session was complete, and its node has exited already.
 Opened = tuple[Node, Connection | None]
@@ -139,15 +136,6 @@ def compare_script(node: Node, script: dict[str, str], is_complete: bool) -> Non
 def has_taken_part(node: Node) -> bool:
     """Whether an earlier script has accepted this session. A join that was refused does not get as far."""
     return _options_path(node).with_name("script.json").exists()
-
-
-def required_rows(node: Node) -> int:
-    """The fewest rows from which this site's node lets an update leave."""
-    path = _options_path(node).parent.with_name("requirements.toml")
-    text = path.read_text() if path.exists() else ""
-    stated = re.search(r"^rows-per-update *= *(\d+)", text, re.MULTILINE)
-    has_budget = re.search(r"^privacy-budget *= *true", text, re.MULTILINE)
-    return max(int(stated[1]) if stated else 0, 1 if has_budget else _MIN_RECORDS)
 
 
 def is_complete(node: Node) -> bool:

@@ -104,6 +104,10 @@ class Parameters:
         self._names: list[str] = []
         self._ends: list[int] = []
         self._shared: set[str] = set()
+        # The buffers that the script has named in `shared_buffers`.
+        self.listed: set[str] = set()
+        # For each averaged buffer that stays at this site, the session's values, which the node gets back unchanged.
+        self.withheld: dict[str, torch.Tensor] = {}
 
     @classmethod
     def of(
@@ -148,13 +152,20 @@ class Parameters:
         return {name: one for name, one in persistent_buffers(self.model).items() if name not in self._local_names}
 
     def local_state(self) -> dict[str, torch.Tensor]:
-        """The parameters and persistent buffers of the local layers."""
-        buffers = persistent_buffers(self.model) if self._local_names else {}
-        return self.local | {name: one for name, one in buffers.items() if name in self._local_names}
+        """The parameters and persistent buffers of the local layers, and the withheld buffers."""
+        names = self._local_names | self.withheld.keys()
+        buffers = persistent_buffers(self.model) if names else {}
+        return self.local | {name: one for name, one in buffers.items() if name in names}
+
+    def withhold(self, names: Iterable[str]) -> None:
+        """Keeps what the steps since the node's last write have done to these buffers, and all later steps."""
+        tensors = self.exchanged()
+        self.withheld |= {name: self._statistics.get(name, tensors[name]).clone() for name in names}
 
     def share(self, names: Iterable[str]) -> None:
         """Lets these buffers leave a site with private data, besides the statistics of PyTorch's normalization."""
         self._shared, buffers = {names} if isinstance(names, str) else set(names), self.buffers()
+        self.listed = set(self._shared)
         for name in sorted(self._shared):
             if name in self._local_names:
                 raise DriftlessError(f"{name!r} is both in local and in shared_buffers; remove it from one of them")
@@ -204,7 +215,8 @@ class Parameters:
                 raise DriftlessError(f"{name!r} is local here, but averaged in the session. {_SAME_LOCAL}")
             if name not in buffers or list(buffers[name].shape) != shapes[name]:
                 raise DriftlessError(f"this model is not the session's, which has a buffer {name!r} of {shapes[name]}")
-        if description.get("samples") is None and description.get("language") is None:
+        is_site = description.get("samples") is None and description.get("language") is None
+        if is_site and not description.get("withholds_statistics"):
             self._check_shared(
                 [tensor["name"] for tensor in description.get("statistics", [])], buffers, has_taken_part
             )
@@ -232,8 +244,6 @@ class Parameters:
                 "private, pass shared_buffers=%s; otherwise stop, and create a new session",
                 unlisted,
             )
-        if averaged:
-            logger.info("these buffers are averaged between the sites: %s", _some(averaged))
         if local := [name for name in buffers if name not in averaged]:
             logger.warning(
                 "these buffers stay at this site: %s. If one is a random constant, seed PyTorch alike at all sites",
@@ -270,7 +280,7 @@ class Parameters:
 
     def exchanged(self) -> dict[str, torch.Tensor]:
         """The tensors that a session may hold. A module may replace its buffers, so they are looked up each time."""
-        return named(self.model.named_buffers()) | self.trained
+        return named(self.model.named_buffers()) | self.withheld | self.trained
 
     def rest(self) -> tuple[dict[str, torch.Tensor], dict[str, str]]:
         """What `driftless export` needs for a whole state_dict: the other tensors, and the tensor of each tied name."""

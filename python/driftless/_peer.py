@@ -75,13 +75,18 @@ def join(
     unfreeze: Iterable[nn.Module | torch.Tensor] = (),
     local: Layers = (),
     shared_buffers: Iterable[str] = (),
+    drift_correction: bool = True,
     **options: Any,
 ) -> "Peer":
     """Joins or resumes a session with an invitation, or with a file that contains one.
 
     The model must have the session's tensors, and holds the session's values when this returns. The other keywords
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
+    `drift_correction=False` keeps this site's gradients out of its updates.
     """
+    if not drift_correction:
+        withheld = options.get("withhold") or []
+        options["withhold"] = [*([withheld] if isinstance(withheld, str) else withheld), "gradients"]
     if "batch_size" in options:
         raise DriftlessError(
             "the session sets the batch size. If a batch does not fit, split it, add up the parts' gradients, and call "
@@ -371,9 +376,11 @@ class Peer:
         )
         return rows
 
-    @cached_property
+    @property
     def _required_rows(self) -> int:
-        return self._member.group.lead(lambda: _opening.required_rows(self._member.node))
+        """A simulated site has only the ten-record rule."""
+        required = self._member.description.get("required_rows")
+        return 10 if required is None else max(1, int(required))
 
     def _check_rows(self, rows: int) -> None:
         """The node has these rules too, but it would leave the script waiting, and learns only of its first dataset."""

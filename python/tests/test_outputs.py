@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from helpers import command, create, linear, regression, train
+from helpers import create, linear, regression, train
 from peft import LoraConfig, get_peft_model
 from safetensors.torch import save_file
 from transformers import AutoModelForCausalLM, AutoTokenizer
@@ -37,8 +37,8 @@ def commands(pretrained, folders, tmp_path, monkeypatch):
     Path("chats.jsonl").write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in chats))
     Path("rows.csv").write_text("x,y\n" + "".join(f"{n},{'ab'[n > 50]}\n" for n in range(100)))
     Path("t.toml").write_text(SCENARIO)
-    command("a", *"new chat --from base --data chats.jsonl --lora 4 --stop-at 1 --validation none --threads 1".split())
-    command("a", *"new table --data rows.csv --model linear --stop-at 1 --threads 1".split())
+    assert run("driftless --dir a new chat --from base --data chats.jsonl --lora 4 --stop-at 1 --validation none") == 0
+    assert run("driftless --dir a new table --data rows.csv --model linear --stop-at 1") == 0
     model, optimizer = linear()
     train(create(folders[1], model, optimizer, batch_size=256), model, optimizer, regression())
     finetune = "finetune --name t --dir c --from base --data chats.jsonl --lora 4 --epochs 1 --batch 20"

@@ -10,7 +10,24 @@ from tokenizers import AddedToken, Regex, Tokenizer, models, normalizers, pre_to
 from transformers import AutoTokenizer
 
 UNLEARNED = 1 << 31
-WORDS = ["the", "The", "desk", "is", "it's", "shut", "12", "2024", " ", "\n", "\n\n", "e\u0301", "é", "日本", "?", "(a)"]
+WORDS = [
+    "the",
+    "The",
+    "desk",
+    "is",
+    "it's",
+    "shut",
+    "12",
+    "2024",
+    " ",
+    "\n",
+    "\n\n",
+    "e\u0301",
+    "é",
+    "日本",
+    "?",
+    "(a)",
+]
 SPECIAL = ["<unk>", "<s>", "</s>", "<|start|>", "<|end|>"]
 TEMPLATE = (
     "{{ bos_token }}{% for m in messages %}<|start|>{{ m.role }}{{ '\n' }}{% if m.role == 'user' %}{{ m.content }}"
@@ -87,7 +104,9 @@ def test_tokens_and_learned_positions_are_those_of_transformers(number, tmp_path
     save_model(tmp_path, *MODELS[number], draw)
     tokenizer = AutoTokenizer.from_pretrained(tmp_path)
     roles = ["user", "assistant"]
-    chats = [[dict(role=role, content="the" + sentence(draw)) for role in roles * draw.randint(1, 3)] for _ in range(20)]
+    chats = [
+        [dict(role=role, content="the" + sentence(draw)) for role in roles * draw.randint(1, 3)] for _ in range(20)
+    ]
     for chat, ours in zip(chats, preview(tmp_path, [{"messages": one} for one in chats]), strict=True):
         theirs = tokenizer.apply_chat_template(chat, return_dict=True, return_assistant_tokens_mask=True)
         assert [token % UNLEARNED for token in ours] == theirs["input_ids"]
@@ -96,13 +115,16 @@ def test_tokens_and_learned_positions_are_those_of_transformers(number, tmp_path
     # Whether or not a text has its BOS and EOS already, it ends up with one of each.
     texts = [(draw.choice(["", "<s>"]), sentence(draw), draw.choice(["", "</s>", "</s>\n"])) for _ in range(20)]
     for form in (lambda text: {"text": text}, lambda text: {"prompt": text[:3], "completion": text[3:]}):
-        for (begin, text, end), ours in zip(texts, preview(tmp_path, [form("".join(one)) for one in texts]), strict=True):
+        for (begin, text, end), ours in zip(
+            texts, preview(tmp_path, [form("".join(one)) for one in texts]), strict=True
+        ):
             theirs = tokenizer(begin + text + end, add_special_tokens=not begin)["input_ids"] + ([] if end else [2])
             assert [token % UNLEARNED for token in ours] == theirs and theirs.count(1) == theirs.count(2) == 1
 
 
 @pytest.mark.parametrize(
-    ("settings", "expected"), [({"tokenizer_class": "CodeLlamaTokenizer"}, "CodeLlama"), ({"eos_token": "<e>"}, '"<e>"')]
+    ("settings", "expected"),
+    [({"tokenizer_class": "CodeLlamaTokenizer"}, "CodeLlama"), ({"eos_token": "<e>"}, '"<e>"')],
 )
 def test_what_may_still_differ_gets_a_warning(settings, expected, tmp_path):
     save_model(tmp_path, "llama", "llama2", {}, random.Random(0))

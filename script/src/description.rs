@@ -39,6 +39,11 @@ pub struct Description {
     validation: Option<HeldOut>,
     /// Whether the node may ask for gradients, and send their correction.
     drift_correction: bool,
+    /// The site's rules: the fewest rows of an update, and what does not leave.
+    pub required_rows: Option<u64>,
+    #[serde(skip)]
+    pub withholds_gradients: bool,
+    pub withholds_statistics: bool,
     /// The session's values that a script's flat parameters lack.
     #[serde(skip)]
     pub(super) added: Range<usize>,
@@ -80,6 +85,9 @@ impl Description {
             best_metric: manifest.extensions().best_metric,
             validation: manifest.extensions().validation,
             drift_correction: manifest.gradients().is_some(),
+            required_rows: None,
+            withholds_gradients: false,
+            withholds_statistics: false,
             added: manifest.added_values(),
             table,
             language,

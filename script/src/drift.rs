@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::method::LONGEST_GRADIENT;
 use driftless_protocol::method::codec::{Codec, CodecError};
 
 /// The least share of its gradient that a site sends. The voters' bound follows the median gradient, which must not vanish.
@@ -14,6 +15,9 @@ const LEAST_SHARE: f64 = 0.25;
 const LARGEST_LEAP: f64 = 32.0;
 /// A new member has declared its privacy budget by its first counted update, or within this many blocks.
 const DECLARED_WITHIN: u64 = 30;
+
+/// The rounds in a row with a bounded gradient after which the sites are warned.
+const WARNED_AFTER: u32 = 3;
 
 /// Whether masks would hide a gradient. A site with a budget adds zeros to the sum, which might leave a single gradient in it.
 pub(super) fn masks_hide_gradients(control: &ControlPage) -> bool {
@@ -28,10 +32,16 @@ pub(super) struct Drift {
     previous: Option<Vec<f32>>,
     /// The gradient in the update that awaits its merge, as the others decode it.
     sent: Option<Vec<f32>>,
+    /// Whether this site has bounded its latest gradient, and the rounds in a row in which any site has, until that is reported.
+    is_bounded: bool,
+    bounded_rounds: u32,
 }
 
 impl Drift {
     /// Encodes the difference of the `common` gradient and this site's. Without a usable `gradient` that is zero.
+    ///
+    /// Under masks, two values may follow the common gradient: the sites' mean length of theirs, by which this one is bounded, and
+    /// the weight of the sites that have bounded theirs.
     pub(super) fn encode(
         &mut self,
         gradient: Vec<f32>,
@@ -40,21 +50,47 @@ impl Drift {
         noise: u64,
     ) -> Result<Vec<u8>, CodecError> {
         let (mut values, mut bytes) = (vec![0.0; common.len()], Vec::new());
-        let square = dot(&gradient, &gradient);
+        let (square, count) = (dot(&gradient, &gradient), gradient.len());
         let is_finite = (square as f32).is_normal();
         let bound = self.previous.as_deref().map(|previous| LARGEST_LEAP.powi(2) * dot(previous, previous));
         let is_usable = is_finite && bound.is_none_or(|bound| square <= bound);
         if is_usable {
             let share = self.previous.as_deref().map_or(1.0, |previous| damping(previous, &gradient));
-            values = common.iter().zip(&gradient).map(|(common, own)| common - share * own).collect();
+            let length = (square / count as f64).sqrt() as f32;
+            let longest = common.get(count).filter(|mean| **mean > 0.0).map(|mean| LONGEST_GRADIENT * mean);
+            let bounded = longest.map_or(share, |longest| share.min(longest / length));
+            self.is_bounded = bounded < share;
+            let own = gradient
+                .iter()
+                .map(|value| bounded * value)
+                .chain([bounded * length, f32::from(self.is_bounded)]);
+            values = common.iter().zip(own).map(|(common, own)| common - own).collect();
         }
         if is_finite {
             self.previous = Some(gradient);
         }
         codec.encode(&values, noise, &mut bytes)?;
         codec.decode_into(&bytes, &mut values)?;
+        values.truncate(count);
         self.sent = is_usable.then(|| subtracted_from(common, values));
         Ok(bytes)
+    }
+
+    /// Takes the values that follow the common gradient after a round, and warns once if some site keeps bounding its own.
+    pub(super) fn observe(&mut self, values: &[f32]) {
+        if self.sent.is_none() || self.bounded_rounds == WARNED_AFTER {
+            return;
+        }
+        // The sum of the differences may be rounded.
+        self.bounded_rounds =
+            if values.get(1).is_some_and(|weight| *weight > 1e-4) { self.bounded_rounds + 1 } else { 0 };
+        if self.bounded_rounds == WARNED_AFTER {
+            let site = if self.is_bounded { "this site" } else { "a site, which secure aggregation hides," };
+            tracing::warn!(
+                "the gradients of {site} are over {LONGEST_GRADIENT} times as long as a typical site's, so they count only in part; \
+                 check that its inputs and targets have the others' units"
+            );
+        }
     }
 
     /// The correction for a round that starts with this `common` gradient. It is zero unless this site has a part in that.
@@ -114,6 +150,21 @@ mod tests {
         let expected = [-4.0, -8.0, -3.0 * 0.6_f32.sqrt(), 0.75, 0.0, 0.0];
         for (gradient, expected) in gradients.into_iter().zip(expected) {
             assert!((round(&mut drift, gradient, Codec::F32)[0] - expected).abs() < 1e-6, "{gradient:?}");
+        }
+    }
+
+    #[test]
+    fn under_masks_a_site_bounds_its_own_gradient_and_says_so() {
+        for (own, sent, is_bounded) in [(3.0, 3.0, 0.0), (48.0, 12.0, 1.0)] {
+            let (mut drift, mut values) = (Drift::default(), [0.0; 4]);
+            Codec::F32
+                .decode_into(
+                    &drift.encode(vec![own; 2], &[0.0, 0.0, 2.0, 0.0], Codec::F32, 0).unwrap(),
+                    &mut values,
+                )
+                .unwrap();
+            assert_eq!(values, [-sent, -sent, 2.0 - sent, -is_bounded]);
+            assert_eq!(drift.correction(&[0.0; 2]), [-sent; 2]);
         }
     }
 

@@ -48,6 +48,8 @@ pub struct ScriptEngine {
     shared: Option<u64>,
     /// The next position in a site's own data.
     own: u64,
+    /// The samples of the latest steps.
+    drawn: Vec<u64>,
     /// The script that the last call went to, and how many parameters it has yet to receive.
     latest: (Weak<Script>, usize),
 }
@@ -83,6 +85,7 @@ impl ScriptEngine {
             seed,
             shared: shared_length(manifest),
             own,
+            drawn: Vec::new(),
             latest: (Weak::new(), 0),
         })
     }
@@ -148,7 +151,12 @@ impl ScriptEngine {
                 return (&script.stream).read_exact(reply);
             }
             // The script sends nothing after the losses, so the buffer may be dropped.
-            let (mut requests, state) = (BufReader::new(&script.stream), self.port.outlook().state.take());
+            let mut requests = BufReader::new(&script.stream);
+            // A site's gate may add steps to an order.
+            let state = match self.shared {
+                Some(_) => self.port.outlook().state.take(),
+                None => self.port.outlook().state.clone(),
+            };
             validation::serve(&self.port, script, &mut requests, state.as_ref(), &self.fragments)?;
             requests.read_exact(reply)
         };
@@ -157,7 +165,7 @@ impl ScriptEngine {
 
     /// The places of the gradients, if `range` has them.
     fn gradients_in(&self, range: &Range<usize>) -> Option<Range<usize>> {
-        self.gradients.clone().filter(|gradients| range.start == 0 && range.end >= gradients.end)
+        self.gradients.clone().filter(|_| range.start == 0 && range.end >= self.port.description.added.end)
     }
 
     /// The positions of `steps` steps, and those that probably follow.
@@ -220,7 +228,8 @@ impl Engine for ScriptEngine {
             Batches::Indices => {
                 let length = self.shared.or(script.ready.get().map(|ready| ready.rows)).unwrap_or(1);
                 let index = |position: &u64| shuffled_index(self.seed, length, *position);
-                command["indices"] = positions.iter().map(index).collect();
+                self.drawn = positions.iter().map(index).collect();
+                command["indices"] = self.drawn.clone().into();
                 command["rate_factor"] = self.rate_factor.into();
                 let has_third_revision = script.ready.get().is_some_and(Ready::has_third_revision);
                 self.port.outlook().length.add_to(&mut command, has_third_revision);
@@ -229,6 +238,7 @@ impl Engine for ScriptEngine {
             }
             Batches::Tokens(corpus) => {
                 corpus.load(&positions).map_err(|error| EngineFailure::Other(error.to_string()))?;
+                self.drawn = positions.iter().map(|position| corpus.sample_at(*position)).collect();
                 tokens.resize(positions.len() * (corpus.context() + 1), 0);
                 let rows = positions.iter().zip(tokens.chunks_exact_mut(corpus.context() + 1));
                 rows.for_each(|(position, row)| corpus.fill(*position, row));
@@ -279,6 +289,7 @@ impl Engine for ScriptEngine {
         let Some(gradients) = self.gradients_in(&range).filter(|_| corrects_drift(&script)) else {
             return Ok(());
         };
+        self.drift.observe(&values[gradients.end..self.port.description.added.end]);
         let correction = self.drift.correction(&values[gradients]);
         self.call(&script, &json!({ "command": "correction" }), bytemuck::cast_slice(&correction), &mut [])
     }
@@ -303,11 +314,13 @@ impl Engine for ScriptEngine {
             )?;
         }
         // The gradients begin with a block of the codec, and statistics follow them only in f32. So the parts can be joined.
+        let end = self.port.description.added.end;
         let mut encode = |part: Range<usize>| {
             encoded_difference(self, std::slice::from_ref(&part), outer[part.clone()].to_vec(), codec, noise)
         };
-        let (weights, statistics) = (encode(0..gradients.start)?, encode(gradients.end..outer.len())?);
-        Ok([weights, self.drift.encode(gradient, &outer[gradients], codec, !noise)?, statistics].concat())
+        let (weights, statistics) = (encode(0..gradients.start)?, encode(end..outer.len())?);
+        Ok([weights, self.drift.encode(gradient, &outer[gradients.start..end], codec, !noise)?, statistics]
+            .concat())
     }
 
     fn add_correction(&mut self, ranges: &[Range<usize>], correction: &[f32]) -> Result<(), EngineFailure> {
@@ -361,6 +374,10 @@ impl Engine for ScriptEngine {
 
     fn gradient(&mut self, _: &Samples, _: &mut [f32]) -> Result<f32, EngineFailure> {
         unsupported("compute a gradient without an optimizer step")
+    }
+
+    fn drawn(&mut self) -> Option<Vec<[u64; 2]>> {
+        Some(self.drawn.drain(..).map(|row| [row; 2]).collect())
     }
 
     fn has_validation_set(&self) -> bool {

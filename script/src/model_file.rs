@@ -77,7 +77,10 @@ pub fn write(table: &TensorTable, parameters: &[f32], session: &Path, out: &Path
     for (path, bytes) in local.iter().chain(&rest) {
         let invalid = |error: SafeTensorError| format!("{}: {error}", path.display());
         for (name, view) in SafeTensors::deserialize(bytes).map_err(invalid)?.tensors() {
-            views.entry(name).or_insert(view);
+            // The statistics that a site withholds are in the session too, without its part.
+            if path.ends_with(LOCAL) || !views.contains_key(&name) {
+                views.insert(name, view);
+            }
         }
         for (tied, name) in SafeTensors::read_metadata(bytes).map_err(invalid)?.1.metadata().iter().flatten()
         {

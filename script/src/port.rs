@@ -242,7 +242,8 @@ impl ScriptPort {
         let samples_per_step = session.samples_per_step();
         let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
         let (upcoming, state) = (session.upcoming_samples(wanted), Some(session.state().clone()));
-        let allows_gradient = !charter.is_masked() || masks_hide_gradients(&session.state().control);
+        let allows_gradient = !self.description.withholds_gradients
+            && (!charter.is_masked() || masks_hide_gradients(&session.state().control));
         *lock(&self.outlook) = Outlook { samples_per_step, wanted, upcoming, length, allows_gradient, state };
     }
 

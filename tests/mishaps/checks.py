@@ -1,10 +1,11 @@
 """What must hold after the mishaps have healed, and at the session's end."""
 
+import array
 import asyncio
 import json
 from pathlib import Path
 
-from .kinds import EPSILON
+from .kinds import BATCH, EPSILON, REQUIRED_ROWS, ROWS
 from .node import Node, Object
 from .session import Session
 from .waiting import expect, tell, until
@@ -74,6 +75,24 @@ async def budget_holds(session: Session, node: Node) -> None:
     expect(epsilon or not updates, f"{node} has sent updates without charging them")
     expect(not audit["metrics"], f"{node} has sent metrics in spite of its budget")
     node.epsilon = epsilon
+
+
+async def rows_suffice(session: Session, node: Node) -> None:
+    """No update that this node has received covers fewer rows than the sites require."""
+    if not session.kind.requires_rows:
+        return
+    slots = [slot for block in await node.ask("history") for slot in block.get("closed", [])]
+    steps = [counted["steps"] for slot in slots for counted in slot["counted"]]
+    expect(all(BATCH * one >= REQUIRED_ROWS for one in steps), f"{node} has counted updates of {set(steps)} steps")
+    if not session.kind.is_script or "--secure-aggregation" in session.kind.flags:
+        return
+    # The statistics are a fragment of their own, also in updates that no block has counted.
+    others = [other for other in session.trainers if other is not node]
+    updates = [one for other in others for one in await other.ask("audit") if one.get("bytes") == 4 * ROWS]
+    blobs = [path for one in updates if one["root"] for path in Path(node.name).glob(f"sessions/*/blobs/{one['root']}")]
+    covered = [sum(abs(value) > 0.5 for value in array.array("f", path.read_bytes())) for path in blobs]
+    expect(bool(covered) or node is not session.creator, f"{node} has stored no markers")
+    expect(all(rows >= REQUIRED_ROWS for rows in covered), f"{node} has received updates of {sorted(covered)} rows")
 
 
 async def one_outcome(session: Session) -> str:

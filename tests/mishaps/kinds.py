@@ -15,6 +15,8 @@ TABLE = "--data=rows0.csv --model=mlp:8 --batch=16 --tokens=100k"
 SITES = "--data=rows0.csv --model=mlp:8 --batch=16 --private --tokens=5k --stop-at=100k"
 SCRIPT = "--stop-at=100k"
 EPSILON = 8
+# The rows of a script's site, the batch size of all sites, and the rows that they require, which are those of a round.
+ROWS, BATCH, REQUIRED_ROWS = 512, 16, 80
 PLANNED_LINK = "1Mbit"
 ENGINE = "--threads=1 --device=cpu"
 
@@ -45,6 +47,10 @@ class Kind:
     @property
     def is_private(self) -> bool:
         return "--private" in self.flags
+
+    @property
+    def requires_rows(self) -> bool:
+        return self.is_private and "--period=5" in self.flags and not self.has_budget
 
     @property
     def has_own_tables(self) -> bool:

@@ -87,6 +87,7 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
     await checks.has_learned(session, await checks.one_outcome(session))
     for node in session.nodes:
         await checks.budget_holds(session, node)
+        await checks.rows_suffice(session, node)
     figures["blocks"] = checks.records_agree(session)
     leaks = [f"{name}'s {leak}" for name, sixths in figures["usage"].items() for leak in usage.leaks(sixths)]
     expect(not leaks, "; ".join(leaks))

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from . import network
-from .kinds import write_data
+from .kinds import REQUIRED_ROWS, write_data
 from .node import FULL_DISK, Node, Object, Refusal
 from .plan import Plan
 from .script import ScriptNode
@@ -42,6 +42,9 @@ class Session:
             await network.serve("stun", f"{network.STUN} --listening-ip={network.SERVERS}", 3478)
         for node in self.nodes:
             node.key = (await node.ask("identity"))[0]["key"]
+            if self.kind.requires_rows:
+                rules = f"keep-history = true\n[site]\nrequire-rows = {REQUIRED_ROWS}\n"
+                Path(node.name, "config.toml").write_text(rules)
             if node.machine.router == "upnp":
                 await node.home.start_upnp()
         if self.plan.layout == "relay":

@@ -13,7 +13,9 @@ from torch.utils.data import TensorDataset
 
 import driftless
 
-ROWS, FEATURES, CLASSES = 512, 8, 3
+from .kinds import ROWS
+
+FEATURES, CLASSES = 8, 3
 VALIDATE_EVERY = 5
 
 
@@ -35,6 +37,7 @@ def open_peer(words: list[str], model: nn.Module, optimizer: torch.optim.Optimiz
     command, name, *flags = words
     pairs = (flag.removeprefix("--").partition("=") for flag in flags)
     options: dict[str, Any] = {key.replace("-", "_"): value or True for key, _, value in pairs}
+    options["shared_buffers"] = list(dict(model.named_buffers()))
     if command == "new":
         return driftless.create(name, model, optimizer, dataset_size=ROWS, batch_size=16, **options)
     return driftless.join(name, model, optimizer, **options)
@@ -45,13 +48,18 @@ def train(number: int, step: float, is_site: bool, words: list[str]) -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(FEATURES, 16), nn.ReLU(), head := nn.Linear(16, CLASSES))
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+    # Each row has a counter that the sites average, so an update ends with a marker for each row that it covers.
+    markers = torch.zeros(ROWS)
+    model.register_buffer("markers", markers if is_site else None)
     # Each site lacks one class, which is what the drift correction is for.
     dataset, held_out = rows(number, number % CLASSES) if is_site else rows(0), rows(100 + number * is_site)
     first, flip = loss_on(model, held_out), Path(f"n{number}.flip")
 
     with open_peer([*words, f"--dir=n{number}"], model, optimizer) as peer:
         Path(f"n{number}.attached").touch()
-        for taken, (features, labels) in enumerate(peer.batches(dataset), 1):
+        numbered = TensorDataset(*dataset.tensors, torch.arange(ROWS))
+        for taken, (features, labels, numbers) in enumerate(peer.batches(numbered), 1):
+            markers[numbers] += 1
             if flip.exists():
                 head.weight.data[0] *= 2.0**32
                 flip.unlink(missing_ok=True)

@@ -190,6 +190,17 @@ impl Corpus {
         self.fill_stored(order.sample(place), order.offset, into);
     }
 
+    /// The number in the files of sample `global_index`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sample_at(&self, global_index: u64) -> u64 {
+        match &self.samples {
+            Samples::Sharded(sharded) => sharded.sample_at(self.seed, global_index),
+            _ => Epoch::new(self.seed, global_index / self.samples(), self.samples(), self.context as u64)
+                .sample(global_index % self.samples()),
+        }
+    }
+
     /// Copies a training sample by its number in the files. `offset` shifts a window.
     pub(super) fn fill_stored(&self, sample: u64, offset: u64, into: &mut [u32]) {
         match &self.samples {

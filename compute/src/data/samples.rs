@@ -162,6 +162,19 @@ impl Data {
         }
     }
 
+    /// The numbers of the row, or of the sample of a text, at a position of the training order, and of its record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn row_at(&self, position: u64) -> [u64; 2] {
+        match self {
+            Data::Texts(corpus) => [corpus.sample_at(position); 2],
+            Data::Rows(table) => {
+                let row = table.training_row(position);
+                [row as u64, table.record_of(row) as u64]
+            }
+        }
+    }
+
     /// Whether a model of this shape can train on it.
     ///
     /// # Errors

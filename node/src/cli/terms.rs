@@ -4,14 +4,16 @@ use clap::Args;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{SignedManifest, Weight};
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest, Weight};
 use serde::Serialize;
 
 use crate::daemon::saved;
 use crate::error::CommandError;
 use crate::error::no_privacy;
 use crate::terminal::output::Output;
-use driftless_runtime::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
+use driftless_runtime::privacy::{
+    Budget, Disclosed, Disclosure, Ledger, Requirements, SiteRules, Terms, Unit, rows_per_update,
+};
 use driftless_runtime::session::node::NodeError;
 use driftless_runtime::store::SessionFolder;
 
@@ -31,10 +33,13 @@ pub(crate) struct TermsArguments {
     /// Refuse a session without secure aggregation, or with rules that do not hold against a dishonest coordinator.
     #[arg(long)]
     pub require_secure_aggregation: bool,
-    /// Refuse a session that plans updates from fewer than N rows (batch size times local steps), and send none if this site
-    /// has fewer.
+    /// Refuse a session that plans updates from fewer than N rows (batch size times local steps), and send no update or
+    /// metric from fewer.
     #[arg(long, value_name = "N")]
     pub require_rows: Option<u64>,
+    /// Keep these at this site: gradients, statistics or metrics.
+    #[arg(long, value_name = "WHAT,...", value_delimiter = ',')]
+    pub withhold: Vec<Disclosure>,
     /// Refuse a session that was not created by this key, as `driftless identity` prints it.
     #[arg(long, value_name = "KEY", value_parser = key)]
     pub expect_creator: Option<PeerKey>,
@@ -56,7 +61,14 @@ impl TermsArguments {
             creator: self.expect_creator,
             sites: self.expect_sites.clone(),
             privacy_budget: false,
+            withhold: self.withhold.iter().copied().collect(),
         }
+    }
+
+    /// With those that the session's folder has stored, and with the site's own rules.
+    fn all_requirements(&self, folder: &SessionFolder) -> Result<Requirements, CommandError> {
+        let all = || Ok(SiteRules::of(folder)?.tighten(self.requirements().or(Requirements::read(folder)?)));
+        all().map_err(no_privacy)
     }
 }
 
@@ -70,20 +82,53 @@ pub(super) fn show(
 ) -> Result<(), CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
-    let terms = SessionTerms::of(
-        &charter,
-        manifest.founder(),
-        stored.or(budget.map(|budget| budget.for_session(&charter.manifest))),
-    );
+    let stated = stored.or(budget.map(|budget| budget.for_session(&charter.manifest)));
+    let terms = SessionTerms::of(&charter, manifest.founder(), stated, &arguments.all_requirements(folder)?);
     output.result(&terms, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
-    arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)
+    arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)?;
+    check_site_rules(folder, &charter, stated)
+}
+
+fn check_site_rules(
+    folder: &SessionFolder,
+    charter: &Charter,
+    budget: Option<Budget>,
+) -> Result<(), CommandError> {
+    SiteRules::of(folder)
+        .and_then(|rules| rules.check(charter, budget.map(|budget| budget.terms)))
+        .map_err(no_privacy)
+}
+
+/// Checks a new session against the site's own rules, and says what leaves its creator.
+pub(super) fn for_creator(
+    folder: &SessionFolder,
+    manifest: &Manifest,
+    budget: Option<Budget>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let charter = Charter::new(manifest.clone()).map_err(NodeError::from)?;
+    check_site_rules(folder, &charter, budget)?;
+    let requirements = TermsArguments::default().all_requirements(folder)?;
+    if manifest.data.is_private() {
+        let lines = Disclosed::all(&charter, &requirements, budget.is_some(), true)
+            .iter()
+            .map(Disclosed::text)
+            .collect::<Vec<_>>();
+        output.note(&format!("What leaves this site:\n  {}", lines.join("\n  ")));
+    }
+    Ok(())
 }
 
 /// The terms for a person.
-pub(super) fn text(manifest: &SignedManifest, budget: Option<Budget>) -> Result<String, CommandError> {
+pub(super) fn text(
+    folder: &SessionFolder,
+    manifest: &SignedManifest,
+    arguments: &TermsArguments,
+    budget: Option<Budget>,
+) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
+    Ok(SessionTerms::of(&charter, manifest.founder(), budget, &arguments.all_requirements(folder)?).text())
 }
 
 /// Checks the requirements, stores them with the privacy budget, and returns the terms for a person. It runs before the session's folder gets
@@ -93,15 +138,23 @@ pub(super) fn accept(
     manifest: &SignedManifest,
     arguments: &TermsArguments,
     budget: Option<Budget>,
+    trains: bool,
     output: Output,
 ) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
     requirements().and_then(|all| all.check(&charter, manifest.founder())).map_err(no_privacy)?;
     let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
+    // A budget that was refused must not be stored, but without one the folder may have or inherit another.
+    if trains && budget.is_some() {
+        check_site_rules(folder, &charter, budget)?;
+    }
     let budget = saved::promise(folder, &charter.manifest, budget, parent.as_ref(), output)?;
+    if trains {
+        check_site_rules(folder, &charter, budget)?;
+    }
     requirements().and_then(|all| all.write(folder)).map_err(no_privacy)?;
-    Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
+    text(folder, manifest, arguments, budget)
 }
 
 /// The terms that decide what becomes of a site's updates.
@@ -136,10 +189,17 @@ struct SessionTerms {
     drift_correction: bool,
     /// This site's own differential privacy.
     privacy: Option<Budget>,
+    /// Everything that may leave this site, if it has data of its own.
+    disclosures: Vec<Disclosed>,
 }
 
 impl SessionTerms {
-    fn of(charter: &Charter, creator: PeerKey, privacy: Option<Budget>) -> SessionTerms {
+    fn of(
+        charter: &Charter,
+        creator: PeerKey,
+        privacy: Option<Budget>,
+        requirements: &Requirements,
+    ) -> SessionTerms {
         let manifest = &charter.manifest;
         let is_elected = matches!(manifest.committee, Committee::Elected { .. });
         let seats = if is_elected { charter.features.seats } else { charter.founding_seats().len() };
@@ -166,6 +226,10 @@ impl SessionTerms {
             rows_per_update: rows_per_update(manifest),
             drift_correction: manifest.gradients().is_some(),
             privacy,
+            disclosures: match manifest.data.is_private() {
+                true => Disclosed::all(charter, requirements, privacy.is_some(), false),
+                false => Vec::new(),
+            },
         }
     }
 
@@ -209,13 +273,8 @@ impl SessionTerms {
             rows.push(("differential privacy", self.noise()));
             rows.push(("rows per update", format!("{} or more are planned", self.rows_per_update)));
         }
-        if self.drift_correction {
-            let what = match self.privacy {
-                Some(_) => "off at this site, whose privacy budget lets no gradient leave",
-                None => "on: each update includes the mean of your gradients over its round",
-            };
-            rows.push(("drift correction", what.into()));
-        }
+        let titles = std::iter::once("leaves this site").chain(std::iter::repeat(""));
+        rows.extend(titles.zip(self.disclosures.iter().map(Disclosed::text)));
         let lines = rows.into_iter().map(|(name, value)| format!("  {name:20}  {value}"));
         let title = format!("The terms of session {}:", self.name);
         std::iter::once(title).chain(lines).chain(self.warnings()).collect::<Vec<_>>().join("\n")

@@ -3,6 +3,9 @@
 //! The parts of such an update have unrelated units, so each is bounded by itself. The weights are clipped as usual. A small site
 //! whose data differ rightly has a long gradient, since the weighted gradients cancel at the optimum. So the bound is on its part
 //! in the mean: no site adds more than the clipping factor times the median gradient's length. Statistics are not bounded.
+//!
+//! That lets a small site with a wrong unit pull the model as far as pooled training would. With the extension `bounded_gradients`, a
+//! gradient therefore also counts with at most [`LONGEST_GRADIENT`] times the median's length.
 
 use std::ops::Range;
 
@@ -10,15 +13,20 @@ use super::aggregate::{Aggregate, Contribution, MethodError, Rules, clips, media
 use super::norm::norm;
 use super::threads::Threads;
 
-/// Writes the mean of at least one update of the values `outer` into `out`. Returns the norms and factors of their weights.
+/// A site with up to a twelfth of the rows then adds at most half a typical gradient, which the others outweigh.
+#[doc(hidden)]
+pub const LONGEST_GRADIENT: f32 = 6.0;
+
+/// Writes the mean of at least one update of the values `outer` into `out`. Returns the norms and factors of their weights, and
+/// for each whether its gradient is too long for a session that `is_bounded`.
 pub(crate) fn mean(
     threads: Threads,
     rules: Rules,
-    gradients: Range<usize>,
+    (gradients, is_bounded): (Range<usize>, bool),
     contributions: &[Contribution],
     outer: &[f32],
     out: &mut [f32],
-) -> Result<Aggregate, (usize, MethodError)> {
+) -> Result<(Aggregate, Vec<bool>), (usize, MethodError)> {
     norms(threads, rules.codec, contributions, out.len())?;
     let shares = shares(contributions.iter().map(|one| one.tokens))?;
     let (mut update, common) = (vec![0.0; out.len()], &outer[gradients.clone()]);
@@ -39,9 +47,11 @@ pub(crate) fn mean(
     let weights: Vec<f32> = shares.iter().zip(clips).map(|(share, clip)| share * clip).collect();
     let typical = median(lengths.iter().flatten().copied().collect());
     let bound = rules.clip.zip(typical).map_or(f32::INFINITY, |(clip, typical)| clip.factor * typical);
+    let longest = typical.filter(|_| is_bounded).map_or(f32::INFINITY, |typical| LONGEST_GRADIENT * typical);
 
     out.fill(0.0);
     for (at, one) in contributions.iter().enumerate() {
+        let bound = if is_bounded { bound.min(shares[at] * longest) } else { bound };
         decode(one, &mut update);
         if let Some(part) = lengths[at].map(|length| shares[at] * length).filter(|part| *part > bound) {
             let values = update[gradients.clone()].iter_mut().zip(common);
@@ -51,7 +61,7 @@ pub(crate) fn mean(
             out[range.clone()].iter_mut().zip(&update[range]).for_each(|(sum, value)| *sum += factor * value);
         }
     }
-    Ok(Aggregate { norms, weights })
+    Ok((Aggregate { norms, weights }, lengths.iter().map(|length| *length > Some(longest)).collect()))
 }
 
 #[cfg(test)]
@@ -62,6 +72,10 @@ mod tests {
 
     /// A weight, a gradient and a statistic after a round that starts from ones, given each site's values and rows.
     fn after(sites: &[([f32; 3], u64)]) -> [f32; 3] {
+        after_with(sites, false).0
+    }
+
+    fn after_with(sites: &[([f32; 3], u64)], is_bounded: bool) -> ([f32; 3], Vec<bool>) {
         let contribution = |(values, tokens): &([f32; 3], u64)| Contribution {
             bytes: values.iter().flat_map(|value| (1.0 - value).to_le_bytes()).collect(),
             tokens: *tokens,
@@ -70,8 +84,15 @@ mod tests {
         let contributions: Vec<_> = sites.iter().map(contribution).collect();
         let (rules, mut out) =
             (Rules { clip: Some(Clip { factor: 2.0 }), ..Rules::plain(Codec::F32) }, [9.0; 3]);
-        mean(Threads::ONE, rules, 1..2, &contributions, &[1.0; 3], &mut out).unwrap();
-        out.map(|mean| 1.0 - mean)
+        let (_, are_long) =
+            mean(Threads::ONE, rules, (1..2, is_bounded), &contributions, &[1.0; 3], &mut out).unwrap();
+        (out.map(|mean| 1.0 - mean), are_long)
+    }
+
+    #[test]
+    fn a_bounded_gradient_counts_with_six_times_the_median() {
+        let ([_, gradient, _], are_long) = after_with(&[([2.0, -1.0, 0.0], 31), ([2.0, 24.0, 0.0], 1)], true);
+        assert_eq!((gradient, are_long), ((6.0 - 31.0) / 32.0, vec![false, true]));
     }
 
     #[test]

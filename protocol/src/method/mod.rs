@@ -41,6 +41,8 @@ use codec::Codec;
 
 pub use aggregate::{Aggregate, Clip, Contribution, MethodError, Rules};
 pub use co2::{Co2, Unstable};
+#[doc(hidden)]
+pub use drift::LONGEST_GRADIENT;
 pub use ef21::Ef21;
 pub use encoded_mean::EncodedMean;
 pub use error_feedback::Residual;

@@ -165,6 +165,12 @@ impl Session {
         self.contribute.training.declare(rows);
     }
 
+    /// Holds back every update until it has this many new samples, also where a round would be cut short. Call it before the first input.
+    #[doc(hidden)]
+    pub fn require_samples(&mut self, samples: u64) {
+        self.contribute.training.require_samples(samples);
+    }
+
     /// Seeds the per-round keys of secure aggregation. Call it before the first input, with bytes from the operating
     /// system's random number generator, and never store or reuse them. Without it the keys have no forward secrecy.
     pub fn seed_round_keys(&mut self, entropy: [u8; 32]) {

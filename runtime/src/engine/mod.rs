@@ -103,6 +103,8 @@ pub struct TrainerEngine {
     schedule: LearningRates,
     /// The next sample of private data, which has no leases.
     own: u64,
+    /// The first such position that [`drawn`](driftless_protocol::session::contribute::worker::Engine::drawn) has not reported.
+    unreported: Option<u64>,
     /// Private data files that are read during training, with their lengths.
     watched: Vec<(PathBuf, u64)>,
     /// The file of the LoRA base model.
@@ -180,6 +182,7 @@ impl TrainerEngine {
             gpu_budget,
             _claim: Claim::new(charter.session, need),
             gpu_lost: false,
+            unreported: None,
             schedule: LearningRates::of(&charter.manifest),
             own: 0,
             watched: Vec::new(),
@@ -261,6 +264,7 @@ impl TrainerEngine {
                 let count = (steps * self.trainer.engine().batch()) as u64;
                 let from = self.own;
                 self.own += count;
+                self.unreported.get_or_insert(from);
                 Ok((from..from + count).collect())
             }
         }

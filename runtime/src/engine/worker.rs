@@ -159,6 +159,11 @@ impl worker::Engine for TrainerEngine {
         Ok(())
     }
 
+    fn drawn(&mut self) -> Option<Vec<[u64; 2]>> {
+        let positions = self.unreported.take().unwrap_or(self.own)..self.own;
+        Some(positions.map(|position| self.trainer.data().row_at(position)).collect())
+    }
+
     fn has_validation_set(&self) -> bool {
         self.trainer.data().validation_samples() > 0
     }

@@ -1,4 +1,4 @@
-//! The gate between an engine and its session: clipping, noise, accounting and the audit log.
+//! The gate between an engine and its session: the rows behind each update, clipping, noise, accounting and the audit log.
 //!
 //! A session learns of a site's data only through the results of its orders, and the node has no other way to carry out an order
 //! than [`Gate::execute`] and [`Gate::start`]. An engine therefore needs no privacy code of its own and cannot bypass this.
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::Array;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
@@ -15,10 +16,14 @@ use driftless_protocol::session::contribute::worker::{
     difference,
 };
 
-use super::Site;
 use super::budget::secret_random;
+use super::coverage::Coverage;
 use super::dp_sgd::DpSgd;
 use super::log::Logged;
+use super::{Disclosure, Site};
+
+/// The most steps that are added to an update for its rows.
+const MOST_ADDED_STEPS: u32 = 100_000;
 
 /// Carries out a session's orders on any engine.
 pub(crate) struct Gate<E> {
@@ -26,10 +31,39 @@ pub(crate) struct Gate<E> {
     site: Arc<Site>,
     /// The slot whose per-sample measurements are logged already.
     measured: Option<u32>,
+    coverage: Coverage,
+    statistics: Statistics,
+    /// The progress of the latest step, and the samples that were drawn by an engine that does not name them.
+    progress: f32,
+    unnamed: u64,
+    batch: u64,
+}
+
+/// By fragment, the ranges of the flat parameters that hold running statistics, each with its place in the fragment.
+type Statistics = Vec<Vec<(Range<usize>, usize)>>;
+
+/// They are the last of the parameters.
+fn statistics_of(engine: &impl Engine, charter: &Charter) -> Result<Statistics, LayoutError> {
+    let (tensors, manifest) = (engine.tensors(), &charter.manifest);
+    let tensors: Vec<_> =
+        tensors.iter().map(|(name, offset, length)| (name.as_str(), *offset, *length)).collect();
+    let first = manifest.model.parameters().saturating_sub(manifest.extensions().statistics) as usize;
+    let of_fragment = |ranges: Vec<Range<usize>>| {
+        let mut end = 0;
+        let parts = ranges.into_iter().map(|range| {
+            end += range.len();
+            let part = range.start.max(first)..range.end;
+            (part.clone(), end - part.len())
+        });
+        parts.filter(|(part, _)| !part.is_empty()).collect()
+    };
+    Ok(charter.layout.locate(&tensors)?.into_iter().map(of_fragment).collect())
 }
 
 impl<E: Engine> Gate<E> {
     pub(crate) fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
+        let (statistics, method) = (statistics_of(&engine, charter)?, &charter.manifest.method);
+        let coverage = Coverage::new(statistics.len(), !method.trains_on());
         let worker = Worker::new(
             Noised {
                 engine,
@@ -41,7 +75,16 @@ impl<E: Engine> Gate<E> {
             },
             charter,
         )?;
-        Ok(Gate { worker, site, measured: None })
+        Ok(Gate {
+            worker,
+            site,
+            measured: None,
+            coverage,
+            statistics,
+            progress: 0.0,
+            unnamed: 0,
+            batch: charter.manifest.training.batch.into(),
+        })
     }
 
     /// Like [`Gate::execute`], but it may leave a remainder for another thread. That would pass no gate, so a site with private
@@ -62,7 +105,12 @@ impl<E: Engine> Gate<E> {
         if let Err(failure) = self.site.save_charges(&is_wanted) {
             return WorkDone::Failed(failure);
         }
-        let done = self.worker.execute(work);
+        let prepared = match &work {
+            Work::Encode { slot, outer, .. } => self.prepare_update(slot.stream.into(), outer),
+            Work::Measure { .. } => self.site.check_dataset(),
+            _ => Ok(()),
+        };
+        let done = prepared.map_or_else(WorkDone::Failed, |()| self.run(work));
         let mut noise = std::mem::take(&mut self.worker.engine().protected);
         // With DP-SGD, any update is computed from noisy gradients only.
         if self.site.protects_records() && matches!(done, WorkDone::Encoded { .. }) {
@@ -83,14 +131,11 @@ impl<E: Engine> Gate<E> {
                     "this method's update cannot be given the noise that the privacy budget requires";
                 return WorkDone::Failed(EngineFailure::Other(reason.into()));
             }
-            WorkDone::Encoded { .. } | WorkDone::Measured { .. }
-                if let Some(reason) = self.site.too_few() =>
-            {
-                return WorkDone::Failed(EngineFailure::Other(reason));
-            }
             WorkDone::Encoded { slot, bytes } => {
                 let (hash, bytes) = (Some(Hash::of(bytes)), bytes.len() as u64);
-                let gradient = slot.stream == 0 && !noise && !self.worker.engine().added.is_empty();
+                let gradient = slot.stream == 0 && self.site.discloses(Disclosure::Gradients);
+                let statistics = !self.statistics[usize::from(slot.stream)].is_empty()
+                    && self.site.discloses(Disclosure::Statistics);
                 Some(Logged::Update {
                     stream: slot.stream,
                     ordinal: slot.ordinal,
@@ -98,11 +143,20 @@ impl<E: Engine> Gate<E> {
                     hash,
                     noise,
                     gradient,
+                    statistics,
                 })
             }
-            WorkDone::Measured { .. } => measuring.filter(|_| measuring != self.measured).map(|ordinal| {
-                Logged::Update { stream: 0, ordinal, bytes: 0, hash: None, noise, gradient: false }
-            }),
+            WorkDone::Measured { .. } => {
+                measuring.filter(|_| measuring != self.measured).map(|ordinal| Logged::Update {
+                    stream: 0,
+                    ordinal,
+                    bytes: 0,
+                    hash: None,
+                    noise,
+                    gradient: false,
+                    statistics: false,
+                })
+            }
             // Metrics are logged from the message that carries them.
             WorkDone::Evaluated(_) => None,
             // These results stay on this machine.
@@ -123,6 +177,55 @@ impl<E: Engine> Gate<E> {
                 WorkDone::Failed(EngineFailure::Other(format!("the audit log cannot be written: {error}")))
             }
         }
+    }
+
+    /// Carries out an order, and keeps count of the rows behind the next updates.
+    fn run(&mut self, work: Work) -> WorkDone {
+        self.coverage.before(&work);
+        if let Work::Train { progress, .. } = &work {
+            self.progress = progress.last().copied().unwrap_or(self.progress);
+        }
+        let done = self.worker.execute(work);
+        match &done {
+            WorkDone::Trained(losses) if self.site.is_audited() => {
+                let first = self.unnamed;
+                self.unnamed += losses.len() as u64 * self.batch;
+                let drawn = self.worker.engine().engine.drawn();
+                let drawn =
+                    drawn.unwrap_or_else(|| (first..self.unnamed).map(|sample| [sample; 2]).collect());
+                self.coverage.add(&drawn, self.site.least_drawn());
+            }
+            WorkDone::Encoded { slot, .. } => self.coverage.encoded(slot.stream.into()),
+            _ => {}
+        }
+        done
+    }
+
+    /// Gives a fragment's update enough rows, and takes out what the site withholds.
+    ///
+    /// The session waits for enough samples, but some of those may be the same row, as they are around the end of an epoch.
+    fn prepare_update(&mut self, fragment: usize, outer: &Array) -> Result<(), EngineFailure> {
+        self.site.check_dataset()?;
+        let mut added = 0..MOST_ADDED_STEPS;
+        while !self.coverage.suffices(fragment, self.site.least_drawn()) {
+            let step = Work::Train { samples: Samples::Own, progress: vec![self.progress] };
+            match added.next().map(|_| self.run(step)) {
+                Some(WorkDone::Trained(_)) => {}
+                Some(WorkDone::Failed(failure)) => return Err(failure),
+                _ => {
+                    return Err(EngineFailure::Other(
+                        "this site does not draw enough different rows for an update".into(),
+                    ));
+                }
+            }
+        }
+        if self.site.withholds(Disclosure::Statistics) && !self.statistics[fragment].is_empty() {
+            let outer = outer.to_vec();
+            for (range, at) in &self.statistics[fragment] {
+                self.worker.engine().write(range.clone(), &outer[*at..at + range.len()])?;
+            }
+        }
+        Ok(())
     }
 }
 

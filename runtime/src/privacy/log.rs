@@ -48,6 +48,9 @@ pub enum Logged {
         /// Whether it may include the mean of the site's gradients.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         gradient: bool,
+        /// Whether it may include running statistics.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        statistics: bool,
     },
     /// Validation metrics for the other members.
     Metrics(SentMetrics),

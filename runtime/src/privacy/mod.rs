@@ -2,6 +2,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `disclosure` | the list of what can leave |
 //! | `budget` | what a site asks for; site-level noise and its accountant |
 //! | `dp_sgd`, `accountant` | record-level noise and its accountant |
 //! | `statistics` | noise in a schema's column statistics |
@@ -10,16 +11,20 @@
 //! | `promise` | gives a session's folder its budget, or carries one over from the session that it continues |
 //! | `stated` | keeps a data folder that has stated a budget from sending without one |
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
+//! | `site_rules` | the rules in `config.toml` for all sessions |
 //! | `log` | `audit.jsonl`: everything that left |
 //! | `sent` | the log's entry for each message that says something about a site |
 //! | `small_counts` | which metrics may leave if they would show a count below ten |
 //! | `advice` | keeps messages from advising the best state where an epsilon would not cover it |
-//! | `site` | the ledger, the requirements and the log while a session runs, and the ten-record rule for updates and metrics |
+//! | `site` | the ledger, the requirements and the log while a session runs |
+//! | `coverage` | the rows behind each update |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
 mod accountant;
 mod advice;
 mod budget;
+mod coverage;
+mod disclosure;
 mod dp_sgd;
 mod gate;
 mod ledger;
@@ -28,6 +33,7 @@ mod promise;
 mod requirements;
 mod sent;
 mod site;
+mod site_rules;
 pub mod small_counts;
 pub mod stated;
 pub mod statistics;
@@ -39,11 +45,13 @@ use std::path::{Path, PathBuf};
 
 pub use advice::OwnNoise;
 pub use budget::{Budget, DEFAULT_DELTA, Terms, Unit};
+pub use disclosure::{Disclosed, Disclosure};
 pub(crate) use gate::Gate;
 pub use ledger::Ledger;
 pub use promise::promise;
 pub use requirements::{Requirements, rows_per_update};
 pub(crate) use site::{DatasetSize, Site};
+pub use site_rules::SiteRules;
 
 /// The files of a session's folder that must outlast the session.
 pub const RECORDS: [&str; 3] = [ledger::FILE, log::FILE, requirements::FILE];
@@ -127,6 +135,9 @@ pub enum PrivacyError {
     /// The session does not support record-level privacy.
     #[error("--privacy-unit record {0}")]
     Unit(&'static str),
+    /// The data folder's own rules forbid it.
+    #[error("this does not meet the rules under [site] in the data folder's config.toml; {0}")]
+    SiteRule(String),
     /// The session does not meet a joiner's requirement.
     #[error("the session does not meet {flag}: {reason}")]
     Unmet {

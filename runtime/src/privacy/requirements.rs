@@ -1,5 +1,6 @@
 //! `requirements.toml`: what the user insists on before anything of its data goes to a session.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use driftless_protocol::PeerKey;
@@ -9,7 +10,7 @@ use driftless_protocol::agreed::manifest::{Manifest, Pacing, STRICT_RULES};
 use driftless_protocol::method::fedcompass::LeastSteps;
 use serde::{Deserialize, Serialize};
 
-use super::PrivacyError;
+use super::{Disclosure, PrivacyError};
 use crate::store::{SessionFolder, StoreError};
 
 pub(super) const FILE: &str = "requirements.toml";
@@ -30,6 +31,9 @@ pub struct Requirements {
     pub sites: Vec<PeerKey>,
     /// The folder has a privacy budget. Recording that here keeps a lost `privacy.json` from switching the noise off.
     pub privacy_budget: bool,
+    /// What does not leave, although the session asks for it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub withhold: BTreeSet<Disclosure>,
 }
 
 impl Requirements {
@@ -70,6 +74,7 @@ impl Requirements {
             creator: self.creator.or(earlier.creator),
             sites: if self.sites.is_empty() { earlier.sites } else { self.sites },
             privacy_budget: self.privacy_budget || earlier.privacy_budget,
+            withhold: &self.withhold | &earlier.withhold,
         }
     }
 
@@ -98,6 +103,14 @@ impl Requirements {
                  new session, with rules {STRICT_RULES} or higher"
             );
             return unmet("--require-secure-aggregation", reason);
+        }
+        if self.withhold.contains(&Disclosure::Gradients)
+            && charter.is_masked()
+            && charter.manifest.gradients().is_some()
+        {
+            let reason = "it sums masked gradients, and without this site's, a sum could be that of one other site. Ask its creator for \
+                          a session with drift_correction=False";
+            return unmet("--withhold gradients", reason.into());
         }
         match self.rows_per_update {
             Some(least) if rows < least => unmet(

@@ -11,11 +11,10 @@ use driftless_protocol::agreed::membership::Noise;
 use driftless_protocol::session::ReleaseRule;
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use driftless_protocol::session::event::Recovered;
-use driftless_tables::MIN_RECORDS;
 
 use super::dp_sgd::{DpSgd, Growth};
 use super::log::{AuditLog, Logged};
-use super::{Ledger, PrivacyError, Requirements, Terms};
+use super::{Disclosed, Disclosure, Ledger, PrivacyError, Requirements, SiteRules, Terms};
 use crate::store::{SessionFolder, StoreError};
 
 /// How long to wait before writing to a full disk again.
@@ -26,10 +25,12 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) struct Site {
     budget: Option<Terms>,
     dp_sgd: Option<DpSgd>,
-    /// The value of `--require-rows`.
-    required_rows: u64,
+    /// All that may leave.
+    disclosed: Vec<Disclosed>,
+    withheld: BTreeSet<Disclosure>,
+    /// Why the site's own rules let it only follow this session, if they do.
+    refusal: Option<String>,
     expected_keys: Option<Vec<PeerKey>>,
-    shares_metrics: bool,
     records: Option<Mutex<Records>>,
 }
 
@@ -76,14 +77,16 @@ impl Site {
             Requirements::note_budget(folder)?;
         }
         let is_private = charter.manifest.data.is_private();
-        // Validation metrics get no noise, so a site with a budget keeps them to itself.
-        let shares_metrics = is_private && budget.is_none() && charter.counts_rounds();
+        let rules = SiteRules::of(folder)?;
+        let refusal = rules.check(charter, budget).err().map(|error| error.to_string());
+        let requirements = rules.tighten(requirements);
         let mut site = Site {
             budget,
             dp_sgd,
-            required_rows: requirements.rows_per_update.unwrap_or(0),
+            disclosed: Disclosed::all(charter, &requirements, budget.is_some(), false),
             expected_keys: requirements.expected_keys(),
-            shares_metrics,
+            withheld: requirements.withhold,
+            refusal,
             records: None,
         };
         if is_private || budget.is_some() {
@@ -131,18 +134,46 @@ impl Site {
         self.records().into_iter().for_each(|mut records| records.size.training_rows = count);
     }
 
-    /// Why the dataset is too small for an update to leave, if it is. Noise protects any number of records.
-    pub(super) fn too_few(&self) -> Option<String> {
-        let DatasetSize { training_rows: rows, training_records: records, .. } = self.records()?.size;
-        if rows < self.required_rows {
-            return Some(format!(
-                "this site trains on {rows} rows, fewer than --require-rows {}",
-                self.required_rows
-            ));
-        }
-        (records < MIN_RECORDS as u64 && self.budget.is_none()).then(|| {
-            format!("this site trains on {records} records, and an update from fewer than {MIN_RECORDS} needs --privacy-budget")
-        })
+    fn disclosed(&self, kind: Disclosure) -> Option<&Disclosed> {
+        self.disclosed.iter().find(|one| one.kind == kind)
+    }
+
+    /// Whether the terms say that this may leave.
+    pub(super) fn discloses(&self, kind: Disclosure) -> bool {
+        self.disclosed(kind).is_some()
+    }
+
+    /// Whether the site's rules say that it must not.
+    pub(crate) fn withholds(&self, kind: Disclosure) -> bool {
+        self.withheld.contains(&kind)
+    }
+
+    /// The fewest rows from which an update may leave.
+    pub(crate) fn least_rows(&self) -> u64 {
+        self.disclosed(Disclosure::Updates).map_or(0, |updates| updates.least_rows)
+    }
+
+    /// The fewest rows and records that must be drawn for an update. DP-SGD draws from all records in every step.
+    pub(crate) fn least_drawn(&self) -> [u64; 2] {
+        let updates = self.disclosed(Disclosure::Updates).filter(|_| !self.protects_records());
+        updates.map_or([0; 2], |updates| [updates.least_rows, updates.least_records])
+    }
+
+    /// Fails if no update may leave, as with too small a dataset.
+    pub(super) fn check_dataset(&self) -> Result<(), EngineFailure> {
+        let size = self.records().map_or(DatasetSize::UNKNOWN, |records| records.size);
+        let (rows, records) = (size.training_rows, size.training_records);
+        let reason = match (self.disclosed(Disclosure::Updates), &self.refusal) {
+            (_, Some(refusal)) => refusal.clone(),
+            (Some(Disclosed { least_records, .. }), _) if records < *least_records => format!(
+                "this site trains on {records} records, and an update from fewer than {least_records} needs --privacy-budget"
+            ),
+            (Some(Disclosed { least_rows, .. }), _) if rows < *least_rows => {
+                format!("this site trains on {rows} rows, fewer than --require-rows {least_rows}")
+            }
+            _ => return Ok(()),
+        };
+        Err(EngineFailure::Other(reason))
     }
 
     /// What the other members are told of the budget.
@@ -161,7 +192,8 @@ impl Site {
     /// Whether validation metrics go to the other members.
     pub(crate) fn shares_metrics(&self) -> bool {
         let size = self.records().map(|records| records.size);
-        self.shares_metrics && size.is_none_or(|size| size.validation_records >= MIN_RECORDS as u64)
+        let metrics = self.disclosed(Disclosure::Metrics).filter(|_| self.refusal.is_none());
+        metrics.is_some_and(|metrics| size.is_none_or(|size| size.validation_records >= metrics.least_rows))
     }
 
     /// Among which members the session may release updates.
@@ -222,9 +254,13 @@ impl Site {
             .map_err(|error| EngineFailure::Other(format!("the privacy budget cannot be saved: {error}")))
     }
 
-    /// Appends to the audit log, durably.
+    /// Appends to the audit log, durably. What cannot be logged is not sent, and that includes all that the terms do not name.
     pub(crate) fn log(&self, what: Logged) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
+        if let Some(kind) = what.disclosures().into_iter().find(|kind| !self.discloses(*kind)) {
+            let reason = format!("the terms let no {} leave this site", kind.name());
+            return Err(StoreError::io(super::log::FILE.as_ref(), std::io::Error::other(reason)));
+        }
         let height = records.height;
         records.log.append(height, what)
     }

@@ -345,6 +345,15 @@ impl Table {
         self.repeated.get(place).map_or(place, |row| *row as usize)
     }
 
+    /// The record that a training row belongs to.
+    pub(super) fn record_of(&self, row: usize) -> usize {
+        if self.record_ends.is_empty() {
+            row
+        } else {
+            self.record_ends.partition_point(|end| *end as usize <= row)
+        }
+    }
+
     /// The validation row number `index`, which is below [`Table::validation_rows`].
     pub(super) fn validation_row(&self, index: u64) -> usize {
         self.validation().start + index as usize

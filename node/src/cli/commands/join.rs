@@ -153,7 +153,12 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             costs.check(host.folder(), folder_size(own.path()))?;
         }
         if costs.are_large() && !options.yes && prompt::is_possible(output) {
-            output.status(shown.insert(terms::text(&manifest, options.privacy.budget())?));
+            output.status(shown.insert(terms::text(
+                &own,
+                &manifest,
+                &options.terms,
+                options.privacy.budget(),
+            )?));
             if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
                 return Err(CommandError::Failed(
                     "not joined. `driftless set` limits hours, bandwidth and traffic".into(),
@@ -171,8 +176,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
     host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
-    let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), output)?;
-    if typed.settings.contribute != Some(false) {
+    let trains = typed.settings.contribute != Some(false);
+    let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), trains, output)?;
+    if trains {
         options.privacy.check_stated(host.folder(), manifest.manifest(), &[])?;
     }
     if shown.as_ref() != Some(&accepted) {

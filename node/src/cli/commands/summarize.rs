@@ -18,7 +18,7 @@ use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::privacy::stated::{SOME_BUDGET, Stated};
 use driftless_runtime::privacy::summaries::{self, Written};
-use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
+use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, SiteRules, Terms, Unit};
 use driftless_runtime::store::Folder;
 
 const EXACT: &str = "\
@@ -115,6 +115,7 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
     // A summary that cannot be written must not be charged.
     let file = OutputFile::new(out, &Inputs::new(&options.data)).map_err(files::failed(out))?;
     let folder = Folder::create(dir)?;
+    SiteRules::read(dir).and_then(|rules| rules.check_budget(terms)).map_err(no_privacy)?;
     if budget.is_none() && !options.no_privacy_budget {
         Stated::read(&folder).and_then(Stated::check_none).map_err(no_privacy)?;
     }

@@ -152,6 +152,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "flexible_steps",
         "copied_files",
         "validation",
+        "bounded_gradients",
         "drift_correction",
         "best_metric",
         "maximize",

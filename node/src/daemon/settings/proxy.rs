@@ -43,6 +43,8 @@ impl SettingsWithProxy {
             let mut table = DeTable::parse(text)?;
             table.get_mut().remove("proxy");
             table.get_mut().remove("stun");
+            // `SiteRules` reads this table.
+            table.get_mut().remove("site");
             Ok(SettingsWithProxy { settings: Settings::deserialize(Deserializer::from(table))?, proxy, stun })
         })
     }

@@ -19,10 +19,12 @@ impl Manifest {
         Some(start..start + trained)
     }
 
-    /// The places of the padding and the gradients, which are no part of the model. It is empty without them.
+    /// The places of the padding, the gradients and any values about those, which are no part of the model. It is empty without them.
     #[doc(hidden)]
     pub fn added_values(&self) -> Range<usize> {
-        self.gradients().map_or(0..0, |gradients| gradients.len()..gradients.end)
+        // Voters cannot measure masked gradients, so each site adds its gradient's length, and whether it has bounded that.
+        let lengths = if self.extensions().bounded_gradients && self.is_masked() { 2 } else { 0 };
+        self.gradients().map_or(0..0, |gradients| gradients.len()..gradients.end + lengths)
     }
 
     /// The number of values before any gradients and statistics.
@@ -55,14 +57,22 @@ impl Manifest {
     }
 
     pub(super) fn check_drift_correction(&self) -> Result<(), ManifestError> {
-        let Some(gradients) = self.gradients() else { return Ok(()) };
+        let Some(gradients) = self.gradients() else {
+            let allowed = "omitted without extensions.drift_correction";
+            return need(
+                !self.extensions().bounded_gradients,
+                "extensions.bounded_gradients",
+                "set",
+                allowed,
+            );
+        };
         let (name, extensions) = ("extensions.drift_correction", self.extensions());
         let is_whole = self.method.fragments() == 1 + u16::from(self.statistics_fragment().is_some());
         let is_plain = !extensions.outer_gain && !extensions.full_work;
         let allowed =
             "omitted, unless a private script has FedAvg's merge, one trained fragment and a dense codec";
         need(self.may_correct_drift() && is_whole && is_plain, name, "set", allowed)?;
-        let values = (gradients.end as u64).saturating_add(extensions.statistics);
+        let values = (self.added_values().end as u64).saturating_add(extensions.statistics);
         let fits = !gradients.is_empty() && values == self.model.parameters();
         need(fits, name, gradients.len(), "the number of the model's trained values")
     }

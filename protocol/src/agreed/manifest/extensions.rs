@@ -104,6 +104,8 @@ pub struct Extensions {
     pub copied_files: Option<DataFile>,
     /// What is held out of a language model's dataset, if that is not its last tenth.
     pub validation: Option<HeldOut>,
+    /// With `drift_correction`, a gradient counts with at most a few times the length of the others. See `method/drift.rs`.
+    pub bounded_gradients: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -191,6 +193,7 @@ impl Extensible for Extensions {
             flexible_steps,
             copied_files,
             validation,
+            bounded_gradients,
             #[cfg(test)]
             example,
         } = self;
@@ -232,6 +235,7 @@ impl Extensible for Extensions {
             Field { name: "flexible_steps", since: Version(0, 4, 0), value: flexible_steps },
             Field { name: "copied_files", since: Version(0, 4, 0), value: copied_files },
             Field { name: "validation", since: Version(0, 5, 0), value: validation },
+            Field { name: "bounded_gradients", since: Version(0, 5, 0), value: bounded_gradients },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

@@ -27,7 +27,7 @@ impl Collect {
         sizes: UpdateSizes,
         occasion: Occasion,
     ) -> bool {
-        let UpdateSizes { slot, norm, largest, tokens, clipped, empty } = sizes;
+        let UpdateSizes { slot, norm, largest, tokens, clipped, empty, long_gradients } = sizes;
         let (recent, reported) = self.long_updates.entry(slot.stream).or_default();
         let is_sound =
             !cx.charter.features.recovery || recent.accepts(norm, tokens, cx.state.outer(slot.stream.into()));
@@ -42,6 +42,7 @@ impl Collect {
             clipped.into_iter().for_each(|member| cx.output_extended(ExtendedOutput::Clipped(member)));
             if slot.stream == 0 {
                 self.empty_updates.observe(cx, empty);
+                self.long_gradients.observe(cx, &long_gradients);
             }
         }
         true

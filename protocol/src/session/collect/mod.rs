@@ -9,6 +9,7 @@ mod empty_updates;
 mod findings;
 pub mod grace;
 mod listed;
+mod long_gradients;
 pub(super) mod long_updates;
 pub(super) mod masked;
 mod mirrors;
@@ -43,6 +44,7 @@ pub(super) struct Collect {
     pub spot_checks: SpotChecks,
     empty_updates: empty_updates::EmptyUpdates,
     long_updates: long_updates::LongUpdates,
+    long_gradients: long_gradients::LongGradients,
     findings: Findings,
     backpressure: backpressure::Backpressure,
     pub slow_links: slow_links::SlowLinks,
@@ -60,6 +62,7 @@ impl Collect {
             spot_checks: SpotChecks::new(cx.head_at),
             empty_updates: Default::default(),
             long_updates: Default::default(),
+            long_gradients: Default::default(),
             findings: Findings::default(),
             backpressure: Default::default(),
             slow_links: Default::default(),

@@ -1,4 +1,5 @@
 mod records;
+mod rules;
 mod sent;
 
 use std::ops::Range;
@@ -59,8 +60,8 @@ impl Engine for Careless {
     fn evaluate(&mut self, _: Option<u64>) -> Result<Evaluation, EngineFailure> {
         Ok(Evaluation { loss: 0.5, accuracy: Some(0.75) })
     }
-    fn train(&mut self, _: &Samples, _: &[f32]) -> Result<Vec<f32>, EngineFailure> {
-        unreachable!()
+    fn train(&mut self, _: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
+        Ok(vec![1.0; progress.len()])
     }
     fn loss(&mut self, _: &Samples) -> Result<f32, EngineFailure> {
         unreachable!()
@@ -173,6 +174,7 @@ fn the_gate_clips_charges_and_logs_the_updates_of_any_engine() {
         hash,
         noise: true,
         gradient: false,
+        statistics: false,
     };
     assert_eq!(logged(&folder), [Logged::Begun { complete: true }, update]);
     assert_eq!(release(&folder, 9), 4);

@@ -134,6 +134,9 @@ impl Prepared {
         let store_options = StoreOptions { keep_history: options.keep_history, ..StoreOptions::default() };
         let (store, recovered) = SessionStore::open(folder.clone(), &charter, store_options)?;
         let site = Arc::new(Site::open(&folder, &charter, manifest.founder(), &recovered)?);
+        if options.contribute && !folder.has_no_data() {
+            crate::privacy::SiteRules::of(&folder)?.check(&charter, site.budget())?;
+        }
         if let Some(block) = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.block.as_ref())
             && !store.committees(&charter).certifies(&charter, block)
         {

@@ -20,7 +20,7 @@ use crate::engine::table::TableReader;
 use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in, tensor_table};
-use crate::privacy::DatasetSize;
+use crate::privacy::{DatasetSize, Disclosure};
 
 /// A session's running trainer.
 #[derive(Default)]
@@ -168,6 +168,9 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
     let description = table.and_then(|table| Description::of(charter, prepared.folder.path(), table, blob));
     let mut description = description.map_err(NodeError::Script)?;
     (description.threads, description.gpu_share) = (compute.threads, compute.gpu_share.fraction());
+    description.required_rows = Some(prepared.site.least_rows());
+    [description.withholds_gradients, description.withholds_statistics] =
+        [Disclosure::Gradients, Disclosure::Statistics].map(|kind| prepared.site.withholds(kind));
     description.memory = Budget::of(charter.session).for_script(manifest);
     let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared)).transpose()?;
     let (batches, rows) = match data {

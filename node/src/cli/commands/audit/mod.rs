@@ -23,8 +23,8 @@ use coverage::Coverage;
 use driftless_runtime::engine::tensor_table;
 use driftless_runtime::offline;
 use driftless_runtime::offline::verify::charter_of;
-use driftless_runtime::privacy::Ledger;
 use driftless_runtime::privacy::log::{Announced, Declared, SentMetrics};
+use driftless_runtime::privacy::{Disclosure, Ledger};
 use driftless_runtime::store::validation::scores;
 use driftless_runtime::store::{Folder, SessionFolder};
 use record::{Record, Sent, Update};
@@ -96,15 +96,22 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let coverage =
         Coverage::of(&home, &folder, &charter.manifest, is_creator, ledger.as_ref()).map_err(no_privacy)?;
     let buffers = shared_buffers(&folder, &charter)?;
+    let mut disclosures = record.disclosures.clone();
+    if schema.is_some() || (is_creator && charter.manifest.model.is_external()) {
+        disclosures.insert(Disclosure::Summaries, 1);
+    }
     lines.extend(
-        (!buffers.is_empty()).then(|| format!("The updates include these buffers: {}.", buffers.join(", "))),
+        (!disclosures.is_empty())
+            .then(|| "What may have left this site, with its number of messages:".to_owned()),
     );
-    lines.extend((record.gradients > 0).then(|| {
-        format!(
-            "{} of the updates may include the mean of this site's gradients, for the drift correction.",
-            record.gradients
-        )
-    }));
+    lines.extend(
+        disclosures
+            .iter()
+            .map(|(kind, count)| format!("  {} ({count}): {}", kind.name(), kind.description()[1])),
+    );
+    lines.extend(
+        (!buffers.is_empty()).then(|| format!("The session averages these buffers: {}.", buffers.join(", "))),
+    );
     lines.extend(coverage.lines());
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
@@ -122,7 +129,8 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
         "record": coverage.record, "summaries": coverage.summaries, "not_covered": coverage.not_covered,
         "other_summaries": coverage.other_summaries, "names": record.names, "buffers": buffers,
-        "declarations": record.declarations, "gradients": record.gradients,
+        "declarations": record.declarations, "gradients": disclosures.get(&Disclosure::Gradients).unwrap_or(&0),
+        "disclosures": disclosures,
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
@@ -183,12 +191,6 @@ fn details(
     section("Gaps in this report:", record.gaps.iter().map(|gap| format!("  {}", gap.text)).collect());
     if charter.manifest.model.is_external() {
         lines.push("Any noise that the script has added itself, as with Opacus, is not known here.".into());
-    }
-    if charter.features.site_weight.is_some() {
-        lines.push(
-            "Each update also states this site's number of training rows and its speed, without noise."
-                .into(),
-        );
     }
     lines
 }

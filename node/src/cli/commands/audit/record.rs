@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::error::CommandError;
 use driftless_runtime::offline::verify::{Followed, follow};
-use driftless_runtime::privacy::Ledger;
 use driftless_runtime::privacy::log::{Announced, Declared, Entry, Logbook, Logged, SentMetrics};
+use driftless_runtime::privacy::{Disclosure, Ledger};
 use driftless_runtime::store::SessionFolder;
 
 /// An update that may have left.
@@ -59,8 +59,8 @@ pub(super) struct Gap {
 /// Everything that is known to have left a site.
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// The number of updates that may include a gradient.
-    pub gradients: u64,
+    /// The number of logged messages with each kind of information.
+    pub disclosures: BTreeMap<Disclosure, u64>,
     pub updates: Vec<Update>,
     pub metrics: Vec<Sent<SentMetrics>>,
     pub declarations: Vec<Sent<Declared>>,
@@ -160,6 +160,7 @@ impl Record {
         let mut latest: BTreeMap<_, usize> =
             self.updates.iter().map(|update| (update.stream, update.ordinal)).zip(0..).collect();
         for Entry { time, height, what } in log.entries.iter().cloned() {
+            what.disclosures().into_iter().for_each(|kind| *self.disclosures.entry(kind).or_default() += 1);
             match what {
                 Logged::Begun { .. } => {}
                 Logged::Name { text, .. } => self.names.extend((!text.is_empty()).then_some(text)),
@@ -179,8 +180,7 @@ impl Record {
                     recipients.insert(key);
                     self.members.extend(member.then_some(key));
                 }
-                Logged::Update { stream, ordinal, bytes, hash, gradient, .. } => {
-                    self.gradients += u64::from(gradient);
+                Logged::Update { stream, ordinal, bytes, hash, .. } => {
                     let root = hash.filter(|_| !is_masked).map(|hash| hash.to_string()).unwrap_or_default();
                     let at = in_chain.remove(&(stream, ordinal, root.clone())).unwrap_or_else(|| {
                         self.add_update(Update { height, stream, ordinal, bytes, root, ..Update::default() })

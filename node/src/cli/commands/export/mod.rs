@@ -25,6 +25,7 @@ use crate::states::earlier::state_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::{map_base, shape_of, trained_shape_of};
+use driftless_runtime::offline::Offline;
 
 #[doc(hidden)]
 pub use crate::cli::released::ExportArguments;

@@ -11,7 +11,7 @@ use super::{Options, coefficients};
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
 use crate::creation::source::schema::NOISY;
 use crate::creation::tables;
-use crate::error::CommandError;
+use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::quality::Quality;
@@ -19,8 +19,8 @@ use driftless_runtime::engine::shape_of;
 use driftless_runtime::engine::table::{TableReader, TableSettings};
 use driftless_runtime::engine::uncertainty::Uncertainty;
 use driftless_runtime::offline::Offline;
-use driftless_runtime::privacy::Ledger;
 use driftless_runtime::privacy::small_counts::{SmallCounts, rounded};
+use driftless_runtime::privacy::{Disclosure, Ledger, Requirements, SiteRules};
 
 const MODEL: &str = "model.onnx";
 const WEIGHTS: &str = "model.safetensors";
@@ -49,7 +49,14 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
             "note: this site has a privacy budget, so its validation metrics are left out of the export",
         );
     }
-    let measured = rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor));
+    let requirements = Requirements::read(&offline.folder)
+        .and_then(|stored| Ok(SiteRules::of(&offline.folder)?.tighten(stored)));
+    let is_withheld = requirements.map_err(no_privacy)?.withhold.contains(&Disclosure::Metrics);
+    if is_withheld {
+        output.note("note: this site withholds its validation metrics, so they are left out of the export");
+    }
+    let measured =
+        rows.filter(|_| !has_budget && !is_withheld).and_then(|rows| held_out(&rows, &mut predictor));
     let (quality, lines) = measured.map(|measured| shown_metrics(offline, measured)).unzip();
     let class_shares = offline.charter.manifest.extensions().class_shares;
     let folder = super::stage(offline, options)?;

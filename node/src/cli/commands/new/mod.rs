@@ -92,7 +92,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let own = folder.session(created.manifest.id());
     let parent = if let Source::Parent(parent) = &request.source { Some(&parent.folder) } else { None };
     host.check_inheritance(parent)?;
-    saved::promise(&own, &manifest, budget, parent, output)?;
+    let budget = saved::promise(&own, &manifest, budget, parent, output)?;
+    crate::cli::terms::for_creator(&own, &manifest, budget, output)?;
     options.privacy.check_stated(folder, &manifest, &request.data)?;
     if manifest.data.is_private() {
         let inherited = parent.filter(|_| request.data.is_empty()).map(TableSettings::read).transpose()?;

@@ -113,13 +113,20 @@ impl CandidateJob {
             }
             return Ok(Vec::new());
         }
+        let mut long_gradients = Vec::new();
         let (mut mean, found) = match chunks {
             Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = self.buffers.take(values);
                 let found = match gradients {
                     Some(gradients) => {
-                        drift::mean(threads, rules, gradients, contributions, &arrays[0], &mut mean)?
+                        let gradients = (gradients, manifest.extensions().bounded_gradients);
+                        let (found, are_long) =
+                            drift::mean(threads, rules, gradients, contributions, &arrays[0], &mut mean)?;
+                        let members = aggregation.parts.iter().zip(are_long);
+                        long_gradients
+                            .extend(members.filter(|(_, is_long)| *is_long).map(|(part, _)| part.member));
+                        found
                     }
                     None if has_full_weights => {
                         full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?
@@ -129,7 +136,10 @@ impl CandidateJob {
                 (mean, found)
             }
         };
-        self.sizes.extend(UpdateSizes::of(aggregation, contributions, &found));
+        self.sizes.extend(
+            UpdateSizes::of(aggregation, contributions, &found)
+                .map(|sizes| UpdateSizes { long_gradients, ..sizes }),
+        );
         if has_gain {
             outer_gain::lengthen(
                 &mut mean,

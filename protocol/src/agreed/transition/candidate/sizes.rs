@@ -20,6 +20,8 @@ pub(crate) struct UpdateSizes {
     pub clipped: Vec<PeerKey>,
     /// The members whose updates were all but empty.
     pub empty: Vec<PeerKey>,
+    /// The members whose gradients were bounded by their length.
+    pub long_gradients: Vec<PeerKey>,
 }
 
 impl UpdateSizes {
@@ -42,6 +44,7 @@ impl UpdateSizes {
             tokens: parts.iter().map(|part| part.tokens).max()?,
             clipped: all.filter(is_clipped).map(member).collect(),
             empty: full_weights::empty(contributions, norms).map(member).collect(),
+            long_gradients: Vec::new(),
         })
     }
 }

@@ -62,6 +62,11 @@ impl Training {
         self.rows = rows;
     }
 
+    /// Lets no update leave from fewer new samples than this.
+    pub(in crate::session) fn require_samples(&mut self, samples: u64) {
+        self.least_samples = samples;
+    }
+
     /// This site's number of rows, if the weights depend on it.
     pub(super) fn declared(&self) -> Positions {
         match self.charter.features.site_weight {
@@ -92,6 +97,7 @@ impl Training {
         stream.tokens = stream.tokens.saturating_sub(work.tokens);
         stream.sent = rounds;
         let at = stream.encoding.take().map_or(self.step, |encoding| encoding.at);
+        stream.encoded_at = at;
         stream.in_flight.push_back(InFlight { ordinal: slot.ordinal, at, work, restored: false });
         // Steps past the due one are in this contribution: the next does not make up for them.
         let made_up = if self.charter.manifest.method.trains_on() { 0 } else { steps };
@@ -133,7 +139,7 @@ impl Training {
     /// The slot closed before the contribution was signed, or it may not be signed: try the next.
     pub fn not_announced(&mut self, slot: Slot) {
         let stream = &mut self.streams[usize::from(slot.stream)];
-        stream.encoding = None;
+        stream.encoded_at = stream.encoding.take().map_or(self.step, |encoding| encoding.at);
         stream.due = stream.due.max(self.step);
     }
 

@@ -92,6 +92,8 @@ struct Stream {
     sent: bool,
     /// With CO2: slots that closed without this peer's contribution, which must be put back into theta.
     uncounted: Vec<u32>,
+    /// The local step of its latest encoding, which may have left this peer even if it was not counted.
+    encoded_at: u64,
 }
 
 impl Stream {
@@ -129,6 +131,8 @@ pub struct Training {
     counted_tokens: u64,
     /// The number of rows that this site declares.
     rows: u32,
+    /// The fewest samples from which an update may leave this site.
+    least_samples: u64,
     /// Theta must be replaced by the outer parameters before anything else.
     reset: bool,
     /// The residual must be cleared too, because it does not belong to the last counted contribution.
@@ -193,6 +197,7 @@ impl Training {
             base: state.outer(stream).clone(),
             sent: false,
             uncounted: Vec::new(),
+            encoded_at: 0,
         });
         let mut training = Training {
             streams: streams.collect(),
@@ -209,6 +214,7 @@ impl Training {
             contributors: 1,
             counted_tokens: 0,
             rows: 0,
+            least_samples: 0,
             reset: true,
             forget: true,
             adrift: false,

@@ -177,12 +177,20 @@ impl Training {
         in_flight.map(|flight| flight.at).chain(encodings).min().map_or(u64::MAX, |at| at + slack)
     }
 
+    /// Whether a stream has steps that may leave. An update that was not counted may be repeated, but a few more steps in it would show
+    /// in the difference.
+    fn has_update(&self, index: usize) -> bool {
+        let stream = &self.streams[index];
+        let new = self.step.saturating_sub(stream.encoded_at).min(stream.steps.into());
+        stream.steps > 0 && (new == 0 || new * self.samples_per_step() >= self.least_samples)
+    }
+
     /// The due stream whose slot comes first, preferring one that can take a contribution.
     fn due_stream(&self, state: &State) -> Option<usize> {
         let is_due = |index: &usize| {
             let stream = &self.streams[*index];
             stream.due <= self.step
-                && stream.steps > 0
+                && self.has_update(*index)
                 && stream.encoding.is_none()
                 && !self.is_unselected(*index, state)
         };
@@ -206,7 +214,7 @@ impl Training {
         };
         let owed = |index: &usize| {
             let open = self.open_slot(*index, state).is_some();
-            self.turn(*index, state) < last && self.streams[*index].steps > 0 && open
+            self.turn(*index, state) < last && self.has_update(*index) && open
         };
         (0..self.streams.len()).filter(owed).min_by_key(|index| self.turn(*index, state))
     }

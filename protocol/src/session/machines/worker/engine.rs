@@ -101,6 +101,12 @@ pub trait Engine {
     fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
         merged(self, ranges, outer, alpha)
     }
+    /// For each sample of its own data that it has drawn since the last call, the numbers of its row and of that row's record.
+    /// Without this, all samples count as different ones.
+    #[doc(hidden)]
+    fn drawn(&mut self) -> Option<Vec<[u64; 2]>> {
+        None
+    }
     /// Whether [`Engine::evaluate`] may be called.
     fn has_validation_set(&self) -> bool {
         true

@@ -1,0 +1,129 @@
+"""A site's own rules hold, it is told all that leaves it, and one odd site does not spoil the others' model."""
+
+import array
+import copy
+import json
+from pathlib import Path
+
+import pytest
+import torch
+from helpers import command, in_background
+from safetensors.torch import load_file
+from torch import nn
+from torch.nn.functional import mse_loss
+from torch.utils.data import TensorDataset
+
+import driftless
+
+
+def configure(folder, rules):
+    (folder / "config.toml").write_text((folder / "config.toml").read_text() + f"[site]\n{rules}\n")
+
+
+def train_sites(folders, model, rows, of_creator, of_joiners=(), before=lambda peers: None):
+    """Trains a copy of the model at each site, which validates it after every tenth step."""
+    models = [copy.deepcopy(model) for _ in rows]
+    optimizers = [torch.optim.AdamW(one.parameters(), 5e-3) for one in models]
+    options = dict(dataset_size=len(rows[0][0]), batch_size=32, private=True, start_with=len(rows), keep_history=True)
+    peers = [driftless.create("t", models[0], optimizers[0], dir=folders[0], **options | of_creator)]
+    for k in range(1, len(rows)):
+        peers.append(driftless.join(peers[0].invitation, models[k], optimizers[k], dir=folders[k], **dict(of_joiners)))
+    before(peers)
+
+    def train(k):
+        with peers[k] as peer:
+            for number, (x, y) in enumerate(peer.batches(TensorDataset(*rows[k]))):
+                optimizers[k].zero_grad()
+                (loss := mse_loss(models[k].train()(x), y)).backward()
+                optimizers[k].step()
+                peer.step(loss)
+                if number % 10 == 0:
+                    with peer.validate() as report:
+                        report(1.0, samples=50)
+        assert peer.is_complete
+
+    for run in [in_background(train, k) for k in range(len(rows))]:
+        run.result()
+    return models
+
+
+def received(folder, sender):
+    """The float32 values of each update of `sender` that `folder` has stored."""
+    roots = {one["root"] for one in command(sender, "audit") if one["event"] == "update"}
+    blobs = [path for path in Path(folder).glob("sessions/*/blobs/*") if path.name in roots]
+    assert blobs
+    return [array.array("f", path.read_bytes()) for path in blobs]
+
+
+@pytest.mark.parametrize(
+    ("rules", "keywords", "withheld"),
+    [
+        ("", {}, set()),
+        ('withhold = ["statistics"]\nrequire-rows = 60', dict(require_rows=1, drift_correction=False), {"g", "s", "m"}),
+        pytest.param('withhold = ["gradients", "metrics"]', {}, {"g", "m"}, marks=pytest.mark.long),
+    ],
+)
+def test_what_reaches_another_site_is_what_the_terms_have_named(rules, keywords, withheld, folders):
+    configure(folders[1], rules)
+    model, terms = nn.Sequential(nn.Linear(4, 3), nn.BatchNorm1d(3), nn.Linear(3, 1)), []
+    rows = [(torch.randn(128, 4), torch.randn(128, 1)) for _ in range(2)]
+
+    def show_terms(peers):
+        terms.extend(command(folders[1], "join", peers[0].invitation, "--show-terms")[-1]["disclosures"])
+
+    train_sites(folders, model, rows, dict(stop_at=1024, period=4), keywords, show_terms)
+    # An update has 25 weights, padding up to 256 values, 25 gradients and 7 statistics.
+    updates = received(folders[0], folders[1])
+    parts = {"updates": slice(25), "gradients": slice(256, 281), "statistics": slice(281, 288)}
+    assert all(len(update) == 288 and not any(update[25:256]) for update in updates)
+    seen = {name for name, part in parts.items() if any(any(update[part]) for update in updates)} | {"counts"}
+    audit = command(folders[1], "audit")[-1]
+    seen |= {"metrics"} if audit["metrics"] else set()
+    named = {one["kind"] for one in terms if one["kind"] != "metrics" or one["least_rows"] <= 50}
+    expected = {one for one in ("updates", "gradients", "statistics", "metrics", "counts") if one[0] not in withheld}
+    assert seen == named == set(audit["disclosures"]) == expected
+
+
+def test_no_keyword_or_kind_of_session_gets_past_a_sites_rules(folders):
+    configure(folders[0], "require-secure-aggregation = true")
+    model = nn.Linear(4, 1)
+    options = dict(dataset_size=64, batch_size=32, epochs=1, dir=folders[0])
+    for keywords, reason in [({}, "only in a session with --private"), ({"private": True}, "other peers see")]:
+        with pytest.raises(driftless.DriftlessError, match=reason):
+            driftless.create("t", model, torch.optim.SGD(model.parameters()), **options, **keywords)
+    assert not list(folders[0].glob("sessions/*/manifest*"))
+
+
+@pytest.mark.parametrize("is_listed", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_statistics_of_raw_inputs_leave_only_if_they_are_listed(is_listed, folders, tmp_path, caplog):
+    model = nn.Sequential(nn.BatchNorm1d(2), nn.Linear(2, 3), nn.BatchNorm1d(3), nn.Linear(3, 1))
+    rows = [(torch.randn(128, 2) * torch.tensor([1.0, 0.0]), torch.randn(128, 1)) for _ in range(2)]
+    rows[1][0][17, 1] = 48213
+    listed = {"shared_buffers": ["0.running_mean", "0.running_var"] * is_listed}
+    models = train_sites(folders, model, rows, dict(stop_at=1024, period=4) | listed, listed)
+    assert ("raw inputs" in caplog.text) != is_listed
+    for k, folder in enumerate(folders[:2]):
+        command(folder, "export", "--out", tmp_path / "out")
+        exported = load_file(tmp_path / "out/model.safetensors")
+        torch.testing.assert_close(exported, dict(models[k].state_dict()), check_dtype=False)
+        assert (exported["0.running_mean"][1] != 0) == (is_listed or k == 1)
+    assert torch.equal(models[0][2].running_mean, models[1][2].running_mean)
+    assert json.loads(next(folders[1].glob("sessions/*/trainer/withheld.json")).read_text()) != [] or is_listed
+
+
+@pytest.mark.parametrize("is_masked", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_every_site_is_warned_of_one_in_another_unit_which_does_little_harm(is_masked, folders, caplog):
+    truth = torch.randn(16, 1) / 4
+
+    def rows(count, unit=1):
+        x = torch.randn(count, 16)
+        return x, unit * (x @ truth + 0.1 * torch.randn(count, 1))
+
+    model = nn.Sequential(nn.Linear(16, 32), nn.GELU(), nn.Linear(32, 1))
+    options = dict(epochs=6, secure_aggregation=is_masked)
+    trained = train_sites(folders, model, [rows(800), rows(800), rows(80, 18)], options)[0]
+    warnings = [line for line in caplog.messages if "others' units" in line]
+    assert len(warnings) == 3 and sum("of this site" in line for line in warnings) == 1
+    # Pooled training would scale the weights by 1 + 17 / 21, and so have an error of 0.65 times their square.
+    x, y = rows(2000)
+    assert mse_loss(trained(x), y) < 0.65 * truth.square().sum() / 4
