@@ -13,9 +13,7 @@ from torch import nn
 from driftless import _peer
 from driftless._errors import DriftlessError
 from driftless._group import Group
-from driftless._loader import sampler_of
 from driftless._optimizers import Optimizers
-from driftless._simulation import entropy
 from driftless._validation import Report
 
 Self = TypeVar("Self", bound="Callback")
@@ -108,7 +106,7 @@ class Callback:
         is_shared = peer._member.description.get("samples") is not None
         if is_shared:
             peer._length(run.loader.dataset)
-        if not _reseed(sampler_of(run.loader), peer._member.group.lead(lambda: entropy().getrandbits(31))):
+        if not peer._reseed(run.loader):
             if is_shared:
                 raise DriftlessError(
                     "all peers would train on the same batches; shuffle the data, as with shuffle=True"
@@ -169,16 +167,3 @@ class Callback:
                 named[name] = value
         accuracy = accuracy if accuracy is not None and 0 <= accuracy <= 1 else None
         self._report(loss, samples=samples, accuracy=accuracy, **named)
-
-
-def _reseed(sampler: Any, seed: int) -> bool:
-    """Gives this run an order of its own. Returns False if the sampler does not shuffle."""
-    if hasattr(sampler, "initial_seed"):
-        sampler.initial_seed = seed
-    elif hasattr(sampler, "generator"):
-        sampler.generator = torch.Generator().manual_seed(seed)
-    elif getattr(sampler, "shuffle", False):
-        sampler.seed = seed
-    else:
-        return False
-    return True

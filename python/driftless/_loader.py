@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
+import torch
 from torch.utils.data import DataLoader, Dataset, DistributedSampler, RandomSampler, SequentialSampler
 
 from driftless._errors import DriftlessError
@@ -23,6 +24,19 @@ def sampler_of(loader: Any) -> Any:
     while hasattr(batches, "batch_sampler"):
         batches = batches.batch_sampler  # type: ignore[union-attr]
     return getattr(batches, "sampler", None)
+
+
+def reseed(sampler: Any, seed: int) -> bool:
+    """Gives this run an order of its own. Returns False if the sampler does not shuffle."""
+    if hasattr(sampler, "initial_seed"):
+        sampler.initial_seed = seed
+    elif hasattr(sampler, "generator"):
+        sampler.generator = torch.Generator().manual_seed(seed)
+    elif getattr(sampler, "shuffle", False):
+        sampler.seed = seed
+    else:
+        return False
+    return True
 
 
 def options_of(loader: DataLoader[Any]) -> dict[str, Any]:
@@ -51,15 +65,18 @@ class Epochs:
 
 
 class Shuffle:
-    """Chooses the samples of a site's dataset that repeats rows. The node knows only how many distinct ones it has."""
+    """Chooses a site's samples instead of its node, which knows only how many distinct rows the dataset has.
 
-    def __init__(self, length: int) -> None:
-        self._length = length
+    The node's order follows from the session's seed. With a `secret`, other sites cannot compute this one.
+    """
+
+    def __init__(self, length: int, secret: int) -> None:
+        self._length, self._secret = length, secret
         self._next: deque[int] = deque()
 
     def replace(self, indices: list[int], upcoming: list[int]) -> tuple[list[int], list[int]]:
         """As many samples as the node has chosen. Those seed each pass, so all ranks agree."""
-        generator = random.Random(hash(tuple(indices)))
+        generator = random.Random(hash(tuple(indices)) ^ self._secret)
         while len(self._next) < len(indices) + len(upcoming):
             self._next.extend(generator.sample(range(self._length), self._length))
         return [self._next.popleft() for _ in indices], list(islice(self._next, len(upcoming)))

@@ -224,7 +224,7 @@ class Parameters:
             if name not in buffers or fingerprint(buffers[name]) != theirs:
                 logger.warning(
                     "the buffer %r differs from the creator's, and is not exchanged. If it is a random constant, seed "
-                    "PyTorch alike on all peers before the model is built",
+                    "PyTorch alike on all peers before the model is built, and call torch.seed() afterwards",
                     name,
                 )
         self._names = list(shapes)
@@ -246,7 +246,8 @@ class Parameters:
             )
         if local := [name for name in buffers if name not in averaged]:
             logger.warning(
-                "these buffers stay at this site: %s. If one is a random constant, seed PyTorch alike at all sites",
+                "these buffers stay at this site: %s. If one is a random constant, draw it from a torch.Generator of "
+                "its own, with the same seed at all sites",
                 _some(local),
             )
 

@@ -14,11 +14,11 @@ import torch
 from torch import nn
 from torch.utils.data import DataLoader, Dataset, IterableDataset, Subset
 
-from driftless import _opening
+from driftless import _opacus, _opening
 from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
-from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of
+from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of, reseed, sampler_of
 from driftless._local import Layers
 from driftless._member import Member
 from driftless._optimizers import Optimizers, adds_noise, rates_of, settings_of, without_wrappers
@@ -26,6 +26,7 @@ from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
 from driftless._rates import Schedule
 from driftless._rows import dataset_rows, stated_rows, training_rows
+from driftless._simulation import entropy
 from driftless._validation import Metrics, Report
 
 
@@ -131,6 +132,7 @@ class Peer:
         self._give_back: Callable[[], None] | None = None
         self._rows, self._first_rates = 0, rates_of(optimizers)
         self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
+        _opacus.ignore_seeds()
         self._member = member = Member(group, open_session)
         self._first_epoch = member.description.get("epoch_samples")
         try:
@@ -397,14 +399,20 @@ class Peer:
         """
         if self._member.description.get("samples") is not None:
             raise DriftlessError("in a session with a shared dataset, use `batches`, or create it with private=True")
+        is_reseeded = _opacus.is_used_by(self._optimizers) and self._reseed(dataset_size)
         # PyTorch's own seeds are longer than those that people choose.
-        if torch.initial_seed() < 1 << 32:
+        if torch.initial_seed() < 1 << 32 and not is_reseeded:
             self._warn(
                 "peers with the same seed and data draw the same batches; if so, call torch.seed() before the loop"
             )
         if isinstance(dataset_size, DataLoader):
             dataset_size = self._count_rows(dataset_size) if self._is_site else 1
         return (None for _ in self._paced(dataset_size, 0))
+
+    def _reseed(self, loader: Any) -> bool:
+        """Gives a script's own loader an order that no other run has. Returns False if it does not shuffle."""
+        seed = self._member.group.lead(lambda: entropy().getrandbits(31))
+        return _opacus.is_poisson(loader) or reseed(sampler_of(loader), seed)
 
     def step(self, loss: torch.Tensor | float) -> None:
         """Reports that the latest batch has been trained on, and its loss."""
@@ -486,7 +494,11 @@ class Peer:
         if self._is_site:
             self._check_rows(distinct)
         if not self._member.has_begun:
-            self._shuffle = Shuffle(rows) if distinct < rows else None
+            # A script may import Opacus after create or join.
+            _opacus.ignore_seeds()
+            is_secret = self._is_site and _opacus.is_used_by(self._optimizers)
+            secret = self._member.group.lead(lambda: entropy().getrandbits(128)) if is_secret else 0
+            self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
             self._member.begin(distinct, lookahead)
         while not self._is_closed:
             self._check_own_weights()
