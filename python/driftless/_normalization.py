@@ -113,5 +113,6 @@ class Normalization:
         self._marker.touch()
         logger.warning(
             "this site's data differ from the others', so its BatchNorm layers use the common statistics from now on, "
-            "and SGD's rate is limited to 0.1 * (1 - momentum); a session with drift_correction=False does neither"
+            "and SGD's rate is limited to 0.1 * (1 - momentum); a session with drift_correction=False does neither. "
+            "BatchNorm costs accuracy on such data, so prefer GroupNorm in a new session"
         )
