@@ -23,7 +23,7 @@ from driftless._local import Layers
 from driftless._member import Member
 from driftless._optimizers import Optimizers, adds_noise, rates_of, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
-from driftless._program import flags
+from driftless._program import flags, warn_of_ignored
 from driftless._rates import Schedule
 from driftless._rows import dataset_rows, stated_rows, training_rows
 from driftless._simulation import entropy
@@ -61,6 +61,7 @@ def create(
     parameters.share(shared_buffers)
     # A callback states its epochs in samples. Opacus fits its noise to the length, which therefore must not grow.
     pools_epochs = options.pop("_counts_epochs", epochs is not None) and not adds_noise(optimizer)
+    group.lead(lambda: warn_of_ignored("new", options))
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
@@ -97,7 +98,9 @@ def join(
     model, optimizers = without_wrappers(model, optimizer)
     parameters = Parameters.of(model, optimizers, unfreeze, local)
     parameters.share(shared_buffers)
-    peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
+    group = Group()
+    group.lead(lambda: warn_of_ignored("join", options))
+    peer = Peer(group, parameters, optimizers, lambda: _opening.join(invitation, options))
     peer._noisy_steps = peer.total_steps if adds_noise(optimizer) else None
     return peer._registered(invitation, options)
 

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Mapping
 from typing import Any
 
-from driftless._errors import DriftlessError
+from driftless._errors import DriftlessError, logger
 
 _REMEDIES = {
     "driftless": "reinstall this package with pip",
@@ -40,6 +40,22 @@ def flags(options: Mapping[str, object]) -> list[str]:
             elif value is not None and value is not False:
                 words.append(f"{flag}={value}")
     return words
+
+
+def warn_of_ignored(command: str, options: Mapping[str, object]) -> None:
+    """Warns of each false keyword, which `flags` leaves out, unless leaving out that flag does mean "off"."""
+    for name in (name for name, value in options.items() if value is False):
+        if not name.startswith("no_") and _is_switch(command, f"no_{name}"):
+            logger.warning("%s=False has no effect; to turn that off, pass no_%s=True", name, name)
+        elif not _is_switch(command, name):
+            logger.warning("%s=False has no effect, because `driftless %s` has no such switch", name, command)
+
+
+@functools.cache
+def _is_switch(command: str, name: str) -> bool:
+    """The program reaches `--help` only if it knows the flag before it, and that needs no value."""
+    words = [program(), command, *flags({name: True}), "--help"]
+    return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True).returncode == 0
 
 
 def error_in(stderr: str) -> str | None:

@@ -1,5 +1,7 @@
 """Mistakes get an exception that names them."""
 
+import re
+
 import pytest
 import torch
 from helpers import command, create, linear, regression
@@ -28,6 +30,15 @@ def test_settings_that_cannot_work(folders, options, message):
     with pytest.raises(DriftlessError, match=message):
         create(folders[0], *linear(), **options)
     assert command(folders[0], "list")[0]["sessions"] == []
+
+
+def test_a_false_keyword_that_has_no_effect_gets_a_warning(folders, caplog):
+    meant = {"private": False, "secure_aggregation": False, "no_recovery": False, "period": None}
+    with create(folders[0], *linear(), upnp=False, shufle=False, codec=False, **meant) as peer:
+        options = {"secure_aggregation": False, "require_secure_aggregation": False}
+        driftless.join(peer.invitation, *linear(), dir=folders[1], **options).close()
+    assert re.findall(r"(\w+)=False has no effect", caplog.text) == ["upnp", "shufle", "codec", "secure_aggregation"]
+    assert "pass no_upnp=True" in caplog.text
 
 
 def test_models_and_optimizers_that_cannot_work(folders):
