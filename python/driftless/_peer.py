@@ -66,6 +66,8 @@ def create(
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
+    has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
+    peer._may_fix_end = pools_epochs and peer._is_site and not has_fixed_end
     return peer._registered(name, options)
 
 
@@ -101,7 +103,7 @@ def join(
     group = Group()
     group.lead(lambda: warn_of_ignored("join", options))
     peer = Peer(group, parameters, optimizers, lambda: _opening.join(invitation, options))
-    peer._noisy_steps = peer.total_steps if adds_noise(optimizer) else None
+    peer._noisy_steps = peer._total_steps if adds_noise(optimizer) else None
     return peer._registered(invitation, options)
 
 
@@ -131,6 +133,10 @@ class Peer:
         self._warned: set[str] = set()
         # With Opacus, the session's steps when this site joined it.
         self._noisy_steps: int | None = None
+        # Whether this script has created a session whose end follows the sites' rows.
+        self._may_fix_end = False
+        # Whether the script has asked for `total_steps`, or for a loader's length while it had no scheduler yet.
+        self._is_total_used = self._is_epoch_length_used = False
         # While the model has the certified weights, this puts the peer's own back.
         self._give_back: Callable[[], None] | None = None
         self._rows, self._first_rates = 0, rates_of(optimizers)
@@ -272,7 +278,16 @@ class Peer:
 
     @property
     def total_steps(self) -> int | None:
-        """The steps of the whole session for a lone peer like this one, if the session has an end."""
+        """The steps of the whole session for a lone peer like this one, if the session has an end.
+
+        If a private session's creator reads this before its loop and does not call `schedule`, other sites' rows do
+        not change it.
+        """
+        self._is_total_used = True
+        return self._total_steps
+
+    @property
+    def _total_steps(self) -> int | None:
         end = self._member.description.get("stop_at")
         return end and math.ceil(end / self._samples_per_step)
 
@@ -297,7 +312,7 @@ class Peer:
 
         `steps` is how often one process would step it in a whole run. OneCycleLR and CosineAnnealingLR know that.
         """
-        if self._member.description and self.total_steps is None:
+        if self._member.description and self._total_steps is None:
             raise DriftlessError("a schedule needs a session with an end; create it with epochs or stop_at")
         if not self._is_closed:
             self._schedules.append(Schedule(scheduler, steps))
@@ -338,6 +353,7 @@ class Peer:
                 yield batch
 
         def batches() -> int:
+            self._is_epoch_length_used |= not self._has_scheduler
             return math.ceil(self._epoch_samples(rows) / self._samples_per_step)
 
         return Epochs(loader.dataset, self.batch_size, batches, one_pass)
@@ -503,6 +519,7 @@ class Peer:
             secret = self._member.group.lead(lambda: entropy().getrandbits(128)) if is_secret else 0
             self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
             self._member.begin(distinct, lookahead)
+            self._fix_end()
         while not self._is_closed:
             self._check_own_weights()
             if self._is_in_step:
@@ -518,6 +535,17 @@ class Peer:
             self._is_in_step = True
             yield indices
 
+    def _fix_end(self) -> None:
+        """Keeps the length by which the script has sized a schedule or its loop, unless the schedule can follow."""
+        member = self._member
+        counts_steps = self._is_total_used or (self._is_epoch_length_used and self._has_scheduler)
+        is_wanted = self._may_fix_end and counts_steps and not self._schedules and not member.resumed
+        if is_wanted and member.group.lead(lambda: _opening.fix_end(member.node, member.description["stop_at"])):
+            self._warn(
+                f"this script has asked for the number of steps, so the session keeps its {self._total_steps} whatever "
+                "rows the other sites have. For epochs of all sites, use peer.schedule(scheduler) or peer.progress"
+            )
+
     def _take_order(self) -> bool:
         """Serves the node until it wants further steps. Returns False if the session has ended instead."""
         try:
@@ -527,10 +555,10 @@ class Peer:
             self._close(error)
             raise
         self._version = self._parameters.version()
-        if self._noisy_steps and (self.total_steps or 0) > self._noisy_steps:
+        if self._noisy_steps and (self._total_steps or 0) > self._noisy_steps:
             self._warn(
-                f"the session has grown from {self._noisy_steps} to {self.total_steps} steps, so Opacus may spend more "
-                "than you planned; stop this script when its accountant reaches your epsilon"
+                f"the session has grown from {self._noisy_steps} to {self._total_steps} steps, so Opacus may spend "
+                "more than you planned; stop this script when its accountant reaches your epsilon"
             )
         if order is not None:
             if self._shuffle is not None:
@@ -540,12 +568,15 @@ class Peer:
             self._upcoming = self._shares(order["upcoming"], per_step)
         return order is not None
 
+    @property
+    def _has_scheduler(self) -> bool:
+        return any("initial_lr" in one.param_groups[0] for one in self._optimizers)
+
     def _follow_schedules(self) -> None:
         for schedule in self._schedules:
             schedule.follow(self._progress)
-        is_behind = self._progress * (self.total_steps or 0) > 1.5 * self._taken + 20
-        has_scheduler = any("initial_lr" in one.param_groups[0] for one in self._optimizers)
-        has_scheduler |= rates_of(self._optimizers) != self._first_rates
+        is_behind = self._progress * (self._total_steps or 0) > 1.5 * self._taken + 20
+        has_scheduler = self._has_scheduler or rates_of(self._optimizers) != self._first_rates
         if not has_scheduler or self._schedules or self._is_progress_used or self._member.resumed:
             return
         if self._first_epoch and not 0.9 < self._epoch_samples(self._rows) / self._first_epoch < 1.1:

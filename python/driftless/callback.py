@@ -30,7 +30,7 @@ class DriftlessCallback(Callback, TrainerCallback):
         peer = self._open(Run(kw["model"], kw["optimizer"], kw["train_dataloader"], batch, samples))
         scheduler = getattr(kw["lr_scheduler"], "scheduler", kw["lr_scheduler"])
         peer.register_for_checkpointing(scheduler)
-        if isinstance(scheduler, LambdaLR) and state.max_steps < _ENDLESS * (peer.total_steps or 0):
+        if isinstance(scheduler, LambdaLR) and state.max_steps < _ENDLESS * (peer._total_steps or 0):
             peer.schedule(scheduler, state.max_steps)
         control.should_training_stop |= not self._wait()
 
@@ -40,7 +40,7 @@ class DriftlessCallback(Callback, TrainerCallback):
             if self.peer.progress < _NEARLY_DONE:
                 self.peer._warn(
                     f"the Trainer has run out of steps at {self.peer.progress:.0%} of the session, so its model is not "
-                    f"the final one. Run it again with max_steps={self.peer.total_steps}"
+                    f"the final one. Run it again with max_steps={self.peer._total_steps}"
                 )
             # Its last steps are sent only when their period is complete.
             while self.peer.progress >= _NEARLY_DONE and self._step(self._loss):

@@ -28,11 +28,11 @@ class DriftlessCallback(Callback, lightning.Callback):
         counts_epochs = trainer.max_steps < 0
         peer = self._open(Run(pl_module, trainer.optimizers, loader, batch, samples, _limit(trainer), counts_epochs))
         self._counted_loader = loader
-        for config in trainer.lr_scheduler_configs if peer.total_steps else []:
+        for config in trainer.lr_scheduler_configs if peer._total_steps else []:
             length = steps if config.interval == "step" else trainer.max_epochs or 0
             if not config.reduce_on_plateau and 0 < length < float("inf"):
                 peer.schedule(config.scheduler, int(length) // config.frequency)
-        if peer.total_steps:
+        if peer._total_steps:
             trainer.fit_loop.max_epochs = trainer.fit_loop.epoch_loop.max_steps = -1
         # Its workers have fetched the first batches in the order from before the session's seed.
         iter(trainer.fit_loop._data_fetcher or ())

@@ -1,5 +1,6 @@
 """The epochs of a private session follow the rows of all its sites."""
 
+import itertools
 import json
 import subprocess
 
@@ -16,6 +17,7 @@ def loop_over_epochs(peer, model, optimizer, rows):
     rates = []
     with peer:
         loader = peer.loader(DataLoader(regression(rows), 8))
+        assert peer.total_steps == 24
         peer.schedule(torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 150), 150)
         for _ in range(3):
             rates.append([])
@@ -46,6 +48,36 @@ def test_epochs_and_schedules_are_the_same_whoever_creates(folders, rows, is_mas
         assert (second[0], third[0]) == pytest.approx((0.02 * 2 / 3, 0.02 / 3))
     assert {peer.total_steps for peer, *_ in sites} == {150}
     assert sum(one["tokens"] for one in contributions(folders[0])) == 3 * 400 * len(rows)
+
+
+def count_steps(peer, model, optimizer, rows, way):
+    """A script for 14da2612. Returns the number of its steps, and its last learning rate."""
+    schedulers, taken = torch.optim.lr_scheduler, 0
+    with peer:
+        batches = peer.batches(regression(rows))
+        if way == "cosine":
+            scheduler = schedulers.CosineAnnealingLR(optimizer, peer.total_steps)
+        elif way == "length of a loader":
+            loader = peer.loader(DataLoader(regression(rows), 8))
+            scheduler = schedulers.OneCycleLR(optimizer, 0.02, epochs=3, steps_per_epoch=len(loader))
+            batches = itertools.chain(loader, loader, loader)
+        else:
+            scheduler = schedulers.OneCycleLR(optimizer, 0.02, total_steps=peer.total_steps)
+            batches = itertools.islice(batches, peer.total_steps)
+        for x, y, _ in batches:
+            take_step(peer, model, optimizer, x, y)
+            scheduler.step()
+            taken += 1
+    assert peer.is_complete
+    return taken, optimizer.param_groups[0]["lr"]
+
+
+@pytest.mark.parametrize("way", ["cosine", "length of a loader", "bounded loop"])
+def test_a_script_that_counts_its_steps_keeps_them_when_a_larger_site_joins(folders, caplog, way):
+    for run in [in_background(count_steps, *site, way) for site in open_sites(folders, [64, 448])]:
+        # Three epochs of the creator's 64 rows, in batches of 8.
+        assert run.result() == (24, pytest.approx(0, abs=2e-4))
+    assert caplog.text.count("the session keeps its 24") == 1
 
 
 @pytest.mark.parametrize("options", [{"equal_weights": True}, {"epochs": None, "stop_at": 192}])
