@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import selectors
 import socket
 import weakref
 from collections.abc import Callable
@@ -97,6 +98,12 @@ class Connection:
         message: dict[str, Any] = json.loads(self._buffer[:end])
         del self._buffer[: end + 1]
         return message
+
+    def has_data_within(self, seconds: float) -> bool:
+        """Waits until a message begins to arrive or the node hangs up, and returns whether that has happened."""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._socket, selectors.EVENT_READ)
+            return bool(self._buffer or selector.select(seconds))
 
     def fill(self, values: torch.Tensor) -> None:
         """Reads a message's payload into a contiguous tensor on the CPU."""

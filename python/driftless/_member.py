@@ -4,6 +4,7 @@ import contextlib
 import math
 import os
 import tempfile
+import threading
 from array import array
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -32,6 +33,8 @@ from driftless._withheld import Withheld
 
 # A GradScaler skips single steps. This many in a row are worth a warning.
 MAX_SKIPPED_STEPS = 20
+# A script that closes waits this long for the final metrics. After that, its node waits for them in the background.
+_CLOSING_SECONDS = 1.0
 
 
 class Member:
@@ -58,7 +61,10 @@ class Member:
         self._last_loss = 0.0
         self._skipped = 0
         self.unsent_steps = 0
-        self.metrics: Metrics | None = None
+        self._metrics: Metrics | None = None
+        # Whether the script has read the pooled metrics, and whether those of its final report have yet to arrive.
+        self._are_metrics_used = self._is_answer_due = False
+        self._leaving: threading.Thread | None = None
         # Whether `release` is sure to be called, and whether the node of a complete session takes reports until then.
         self.validates_end = self.is_listened_to = False
 
@@ -156,19 +162,38 @@ class Member:
         return give_back
 
     def report(self, loss: float, accuracy: float | None, samples: int, /, **named: float) -> None:
-        """Sends the metrics of the borrowed or the final parameters. For the latter, rank 0 waits for the others'."""
+        """Sends the metrics of the borrowed or the final parameters.
+
+        For the latter, rank 0 waits for the other sites' here only if the script is known to use pooled metrics.
+        """
+        self._await_answer()
         self._send({"request": "report", "loss": loss, "accuracy": accuracy, "samples": samples, "named": named})
-        if self.is_listened_to and self._connection is not None:
-            answer: dict[str, Any] = {}
-            with contextlib.suppress(EOFError):
-                answer = self._connection.receive(self.node.show_log)
-            if "metrics" not in answer:
-                logger.warning("the node has stopped, so the final metrics were not pooled")
-            self._take_metrics(answer)
+        self._is_answer_due = self.is_listened_to and self._connection is not None
+        if self._are_metrics_used or named or self.description.get("best_metric") or simulated_peer():
+            self._await_answer()
+
+    def pooled_metrics(self) -> Metrics | None:
+        """The latest ones. After a final report, this waits for the other sites'."""
+        self._are_metrics_used = True
+        if self._leaving is not None:
+            self._leaving.join()
+        self._await_answer()
+        return self._metrics
+
+    def _await_answer(self) -> None:
+        if not self._is_answer_due or self._connection is None:
+            return
+        self._is_answer_due = False
+        answer: dict[str, Any] = {}
+        with contextlib.suppress(EOFError):
+            answer = self._connection.receive(self.node.show_log)
+        if "metrics" not in answer:
+            logger.warning("the node has stopped, so the final metrics were not pooled")
+        self._take_metrics(answer)
 
     def _take_metrics(self, command: dict[str, Any]) -> None:
         if pooled := command.get("metrics"):
-            self.metrics = Metrics._from_message(pooled)
+            self._metrics = Metrics._from_message(pooled)
 
     def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
         self.description |= {key: order[key] for key in ("stop_at", "epoch_samples") if key in order}
@@ -284,9 +309,18 @@ class Member:
 
     def release(self) -> None:
         """Completes `close` if the node has stayed for the final model's metrics."""
-        if self.is_listened_to:
-            self.is_listened_to = False
-            self._disconnect(has_crashed=False)
+        if not self.is_listened_to:
+            return
+        self.is_listened_to = False
+        if self._is_answer_due and self._connection and not self._connection.has_data_within(_CLOSING_SECONDS):
+            self._leaving = threading.Thread(target=self._leave, name="final metrics", daemon=True)
+            self._leaving.start()
+        else:
+            self._leave()
+
+    def _leave(self) -> None:
+        self._await_answer()
+        self._disconnect(has_crashed=False)
 
     def _disconnect(self, has_crashed: bool) -> None:
         if self._connection is not None:

@@ -262,8 +262,11 @@ class Peer:
 
     @property
     def metrics(self) -> Metrics | None:
-        """The latest validation on which the sites have reported, pooled. It arrives between the following steps."""
-        return self._member.metrics
+        """The latest validation on which the sites have reported, pooled. It arrives between the following steps.
+
+        After a report on the final model, this waits for the other sites' reports.
+        """
+        return self._member.pooled_metrics()
 
     @property
     def batch_size(self) -> int:
@@ -457,7 +460,7 @@ class Peer:
         """Gives the model certified weights for a block of code, and then this peer's own again.
 
         They are the latest, or recent ones that other sites have measured. It yields a function for their metrics.
-        After the loop, inside `with peer`, that reports on the final model, and waits for the other sites' reports.
+        After the loop, inside `with peer`, that reports on the final model.
         """
         self._check_own_weights()
         if self._member.has_begun and not self._is_closed:

@@ -219,6 +219,28 @@ def test_a_best_state_of_one_site_is_kept_when_a_second_site_overrules_it(folder
         assert list(folder.glob(f"sessions/*/{heights[0]:08}.state"))
 
 
+def test_a_script_that_reports_after_its_loop_does_not_wait_for_a_site_that_reports_later(folders):
+    def report_at_the_end(peer, model, optimizer, loss, before_report):
+        with peer:
+            for step, (x, y, _) in enumerate(peer.batches(regression())):
+                take_step(peer, model, optimizer, x, y)
+                if step == 20:
+                    with peer.validate() as report:
+                        report(9.0, samples=100)
+            before_report()
+            with peer.validate() as report:
+                report(loss, samples=100)
+
+    first, second = linear(), linear()
+    creator = create(folders[0], *first, private=True, start_with=2, period=16)
+    joiner = driftless.join(creator.invitation, *second, dir=folders[1])
+    closed = in_background(report_at_the_end, creator, *first, 1.0, lambda: None)
+    # A creator that waited would give up on the joiner, and have only its own figure.
+    report_at_the_end(joiner, *second, 3.0, closed.result)
+    assert creator.metrics.loss == joiner.metrics.loss == 2.0
+    command(folders[0], "remove", "test", "--yes")
+
+
 def test_a_final_report_on_a_test_set_does_not_choose_the_best_state(folders):
     model, optimizer = linear()
     with create(folders[0], model, optimizer, private=True, period=10) as peer:
