@@ -454,6 +454,9 @@ class Peer:
         if not self._steps:
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
+            # A loop that is bounded by that number asks for no further batch, but its last update must still be sent.
+            if self._is_total_used and self._is_site and self._taken == self._total_steps:
+                self._take_order()
 
     @contextlib.contextmanager
     def validate(self) -> Iterator[Report]:
