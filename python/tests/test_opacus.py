@@ -109,7 +109,7 @@ def fit_with_trainer(folder):
             self.layer = GradSampleModule(linear()[0])
 
         def forward(self, x, labels):
-            self.layer.zero_grad()
+            optimizer.zero_grad()
             return {"loss": (self.layer(x).flatten() - labels).square().mean()}
 
     model, rows = Model(), [{"x": x, "labels": y} for x, y, _ in zeros()]
