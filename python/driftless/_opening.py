@@ -147,22 +147,6 @@ def required_rows(node: Node) -> int:
     return max(int(stated[1]) if stated else 0, 1 if has_budget else _MIN_RECORDS)
 
 
-def fix_end(node: Node, end: int) -> bool:
-    """Keeps other sites' rows from moving the session's `end`. Returns False if it cannot, or has done so before."""
-    marker = _options_path(node).with_name("fixed-end")
-    if marker.exists() or simulated_peer():
-        return False
-    try:
-        # An end that the owner has set stays, but the node refuses a change to the present value.
-        for step in (end - 1, end):
-            node.run("change", f"--end={step}")
-    except DriftlessError as error:
-        logger.warning("cannot keep the session's length, so peer.total_steps may change: %s", error)
-        return False
-    marker.touch()
-    return True
-
-
 def is_complete(node: Node) -> bool:
     """Whether an earlier script has seen the session's end."""
     return _options_path(node).with_name("complete").exists()

@@ -18,6 +18,7 @@ from driftless import _opacus, _opening
 from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
+from driftless._length import Length
 from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of, reseed, sampler_of
 from driftless._local import Layers
 from driftless._member import Member
@@ -26,7 +27,7 @@ from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags, warn_of_ignored
 from driftless._rates import Schedule
 from driftless._rows import dataset_rows, stated_rows, training_rows
-from driftless._simulation import entropy
+from driftless._simulation import entropy, simulated_peer
 from driftless._validation import Metrics, Report
 
 
@@ -67,7 +68,8 @@ def create(
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
     has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
-    peer._may_fix_end = pools_epochs and peer._is_site and not has_fixed_end
+    if pools_epochs and peer._is_site and not has_fixed_end and not simulated_peer():
+        peer._first_length = Length(peer._member.description["stop_at"], options.get("period") is None)
     return peer._registered(name, options)
 
 
@@ -133,8 +135,8 @@ class Peer:
         self._warned: set[str] = set()
         # With Opacus, the session's steps when this site joined it.
         self._noisy_steps: int | None = None
-        # Whether this script has created a session whose end follows the sites' rows.
-        self._may_fix_end = False
+        # Only the creator has this, and only if the end follows the sites' rows.
+        self._first_length: Length | None = None
         # Whether the script has asked for `total_steps`, or for a loader's length while it had no scheduler yet.
         self._is_total_used = self._is_epoch_length_used = False
         # While the model has the certified weights, this puts the peer's own back.
@@ -525,7 +527,8 @@ class Peer:
             secret = self._member.group.lead(lambda: entropy().getrandbits(128)) if is_secret else 0
             self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
             self._member.begin(distinct, lookahead)
-            self._fix_end()
+            # From now on the first round waits for this site, so no other site's rows are counted meanwhile.
+            self._fix_length()
         while not self._is_closed:
             self._check_own_weights()
             if self._is_in_step:
@@ -541,15 +544,16 @@ class Peer:
             self._is_in_step = True
             yield indices
 
-    def _fix_end(self) -> None:
+    def _fix_length(self) -> None:
         """Keeps the length by which the script has sized a schedule or its loop, unless the schedule can follow."""
-        member = self._member
+        member, length, steps = self._member, self._first_length, self._total_steps
         counts_steps = self._is_total_used or (self._is_epoch_length_used and self._has_scheduler)
-        is_wanted = self._may_fix_end and counts_steps and not self._schedules and not member.resumed
-        if is_wanted and member.group.lead(lambda: _opening.fix_end(member.node, member.description["stop_at"])):
+        if not (length and steps and counts_steps) or self._schedules or member.resumed:
+            return
+        if member.group.lead(lambda: length.fix(member.node, steps)):
             self._warn(
-                f"this script has asked for the number of steps, so the session keeps its {self._total_steps} whatever "
-                "rows the other sites have. For epochs of all sites, use peer.schedule(scheduler) or peer.progress"
+                f"this script has asked for the number of steps, so the session keeps its {steps} whatever rows "
+                "the other sites have. For epochs of all sites, use peer.schedule(scheduler) or peer.progress"
             )
 
     def _take_order(self) -> bool:

@@ -72,12 +72,20 @@ def count_steps(peer, model, optimizer, rows, way):
     return taken, optimizer.param_groups[0]["lr"]
 
 
-@pytest.mark.parametrize("way", ["cosine", "length of a loader", "bounded loop"])
-def test_a_script_that_counts_its_steps_keeps_them_when_a_larger_site_joins(folders, caplog, way):
-    for run in [in_background(count_steps, *site, way) for site in open_sites(folders, [64, 448])]:
-        # Three epochs of the creator's 64 rows, in batches of 8.
-        assert run.result() == (24, pytest.approx(0, abs=2e-4))
-    assert caplog.text.count("the session keeps its 24") == 1
+@pytest.mark.parametrize(
+    ("way", "rows", "period"),
+    [
+        ("bounded loop", 64, 12),
+        pytest.param("length of a loader", 64, 12, marks=pytest.mark.long),
+        # The default period does not divide these 132 steps, but one of 6 does.
+        pytest.param("cosine", 352, None, marks=pytest.mark.long),
+    ],
+)
+def test_a_script_that_counts_its_steps_keeps_them_when_a_larger_site_joins(folders, caplog, way, rows, period):
+    steps = 3 * rows // 8
+    for run in [in_background(count_steps, *site, way) for site in open_sites(folders, [rows, 448], period=period)]:
+        assert run.result() == (steps, pytest.approx(0, abs=2e-4))
+    assert caplog.text.count(f"the session keeps its {steps}") == 1
 
 
 @pytest.mark.parametrize("options", [{"equal_weights": True}, {"epochs": None, "stop_at": 192}])
