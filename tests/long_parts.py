@@ -161,6 +161,15 @@ WORTH = {
         for job, peers in (("lora-8b", 4), ("lora-8b", 16), ("full-0.6b", 4))
         for suffix, (base, text) in BASES.items()
     },
+    "whole-job": Part(
+        "Four real nodes finish a scale model of a LoRA job twice as fast as one, and within 25% of their plan.",
+        command(
+            "driftless-measure whole-job",
+            r"^(\w+) tokens: alone {alone} min, together {together} min, planned {planned} min, speedup {speedup},"
+            r" for the same loss {adjusted}",
+        ),
+        "root ip tc",
+    ),
     "worth-estimates": Part("The planner gives the published estimates for large models.", checks.worth_estimates),
 }
 

@@ -138,15 +138,6 @@ def has_taken_part(node: Node) -> bool:
     return _options_path(node).with_name("script.json").exists()
 
 
-def required_rows(node: Node) -> int:
-    """The fewest rows from which this site's node lets an update leave."""
-    path = _options_path(node).parent.with_name("requirements.toml")
-    text = path.read_text() if path.exists() else ""
-    stated = re.search(r"^rows-per-update *= *(\d+)", text, re.MULTILINE)
-    has_budget = re.search(r"^privacy-budget *= *true", text, re.MULTILINE)
-    return max(int(stated[1]) if stated else 0, 1 if has_budget else _MIN_RECORDS)
-
-
 def is_complete(node: Node) -> bool:
     """Whether an earlier script has seen the session's end."""
     return _options_path(node).with_name("complete").exists()

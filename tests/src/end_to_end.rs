@@ -36,6 +36,7 @@
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
 //! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service, `doctor`, and an organizer's changes |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
+//! | `whole_job` | friends get a model from the Hub, a cache or each other; the creator waits for them; a job continues |
 //! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
 //! | `bad_input` | every wrong file, word and port has an error of its own |
@@ -93,4 +94,5 @@ mod unread_output;
 mod verify;
 mod volunteers;
 mod waiting;
+mod whole_job;
 mod workspace;

@@ -134,8 +134,6 @@ fn a_pretrained_model_learns_a_new_dataset_without_forgetting() {
     let line = serde_json::json!({ "text": std::str::from_utf8(&TINY_SHAKESPEARE[..40_000]).unwrap() });
     std::fs::write(at("known.jsonl"), line.to_string()).unwrap();
     assert_eq!(losses(&path("known.jsonl")), [knew, knows]);
-    run(["new", "next", "--from", "tune", "--epochs", "2", "--dir", &dir])
-        .refused(2, &["--epochs cannot be used here", "--stop-at"]);
     assert!(after < before - 0.01 && knows < knew + 0.05, "{before} {after}, {knew} {knows}");
 }
 

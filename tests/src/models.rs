@@ -40,9 +40,11 @@ fn continue_from_an_export(model: &str, parameters: u64) {
     let mode = |name: &str| std::fs::metadata(at(name)).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode("hf/model.safetensors"), mode("text.txt"), "what the user's umask says");
     run(["export", "--dir", text(&at("D").join("peer-0")), "--out", text(&at("hf"))]).done();
-    std::fs::write(at("hf").join("config.json"), "{}").unwrap();
+    let config = std::fs::read(at("hf/config.json")).unwrap();
+    std::fs::write(at("hf/config.json"), "{}").unwrap();
     run(["export", "--dir", text(&at("D").join("peer-0")), "--out", text(&at("hf"))])
         .refused(1, &["config.json that Driftless has not written", "--out"]);
+    std::fs::write(at("hf/config.json"), config).unwrap();
     let imported = run(["import", text(&at("hf")), "--json", "--dir", text(&at("data"))]).object();
     assert_eq!(imported["parameters"], parameters);
     let from = imported["from"].as_str().unwrap();

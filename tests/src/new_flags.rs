@@ -131,6 +131,7 @@ const SAMPLES: &[&str] = &[
     "--lora | --base-bits 8",
     "--tokenizer other.json",
     "--column nothing",
+    "--validation 30%",
     "--private",
     "--label site",
     "--classes other",

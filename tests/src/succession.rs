@@ -145,10 +145,6 @@ fn a_damaged_parent_and_contradictory_options_are_refused() {
     };
     in_heir(&["--from", "nobody"]).refused(1, &["no such folder", "no session here is called", "plays"]);
     in_heir(&["--from", "plays", "--model", "gpt:small"]).refused(2, &["a different model", "--model"]);
-    let poem = orphaned.dir("poem.txt");
-    fs::write(&poem, "of other things ".repeat(1000)).unwrap();
-    in_heir(&["--from", "plays", "--data", text(&poem)])
-        .refused(2, &["a different dataset", "--data", "export"]);
     in_heir(&["--from", "plays", "--stop-at", "1"]).refused(2, &["--stop-at", "tokens"]);
     run(["new", "plays", "--from", "plays", "--dir", text(&heir)]).refused(1, &["another name"]);
 

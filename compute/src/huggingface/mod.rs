@@ -13,6 +13,7 @@ mod fused;
 mod import;
 mod mapped;
 mod peft;
+mod peft_import;
 mod pipeline;
 mod untrained;
 mod vocabulary;
@@ -44,6 +45,8 @@ pub use mapped::MappedModel;
 pub use peft::export_adapters;
 #[doc(hidden)]
 pub use peft::export_adapters_and_rows;
+#[doc(hidden)]
+pub use peft_import::PeftAdapter;
 #[doc(hidden)]
 pub use pipeline::as_in_transformers;
 #[doc(hidden)]

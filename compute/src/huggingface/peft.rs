@@ -11,10 +11,10 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-const CONFIG: &str = "adapter_config.json";
-const WEIGHTS: &str = "adapter_model.safetensors";
+pub(super) const CONFIG: &str = "adapter_config.json";
+pub(super) const WEIGHTS: &str = "adapter_model.safetensors";
 /// PEFT's prefix before the model's tensor names.
-const PREFIX: &str = "base_model.model.";
+pub(super) const PREFIX: &str = "base_model.model.";
 
 /// Whether this is the name of a file in a PEFT folder.
 pub(super) fn is_one(name: &str) -> bool {

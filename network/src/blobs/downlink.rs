@@ -40,11 +40,14 @@ impl Downlink {
         Coming { downlink: self.clone(), partial }
     }
 
-    /// How much is here of a blob that is being fetched, in bytes.
+    /// A blob that is being fetched.
+    pub(crate) fn partial(&self, root: &Hash) -> Option<Arc<Partial>> {
+        self.lock().iter().find(|(_, partial)| partial.root() == *root).map(|(_, partial)| partial.clone())
+    }
+
+    /// How much is here of it, in bytes.
     pub(crate) fn arrived(&self, root: &Hash) -> Option<u64> {
-        let coming = self.lock();
-        let (_, partial) = coming.iter().find(|(_, partial)| partial.root() == *root)?;
-        Some((partial.held() * GROUP).min(partial.len()))
+        self.partial(root).map(|partial| (partial.held() * GROUP).min(partial.len()))
     }
 
     /// The number of groups received by higher-priority fetches, if there are any.

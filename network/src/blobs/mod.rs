@@ -15,7 +15,7 @@
 //! | `peers`, `dial`, `route` | the connection cache; how a new connection is made; leaving a relay |
 //! | `wire`, `transfer` | headers; slices between stream and disk |
 //! | `plane`, `accept`, `serve`, `pace` | the endpoint; admission; incoming requests; their minimum speed |
-//! | `fetch`, `schedule`, `push` | outgoing requests |
+//! | `fetch`, `schedule`, `parts`, `push` | outgoing requests |
 //! | `claims` | one download per blob at a time |
 //! | `uplink`, `downlink` | upload and download priorities |
 
@@ -30,6 +30,7 @@ mod fetch;
 mod files;
 mod pace;
 mod partial;
+mod parts;
 mod peers;
 mod plane;
 mod push;
@@ -50,6 +51,8 @@ pub(crate) mod wire;
 
 pub use fetch::{FetchError, Fetched};
 pub use files::{OpenBlob, outboard_of};
+#[doc(hidden)]
+pub use parts::{Part, PartialDownload};
 pub use peers::{Source, SourceError};
 pub use plane::{BindError, BlobEvent, DataPlane, DataSocket, Hooks, Welcome};
 pub use push::{PushError, Pushed};

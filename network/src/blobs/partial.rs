@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use driftless_platform::FileExt;
 use driftless_protocol::Hash;
 
-use super::files::remove_if_there;
+use super::files::{OpenBlob, Outboard, remove_if_there};
 use super::store::{BlobStore, OUTBOARD_FROM, StoreError};
 use super::transfer::FIRST_BATCH;
 use super::tree::{self, ReadBlob, WriteBlob};
@@ -134,6 +134,16 @@ impl Partial {
     pub(crate) fn mark(&self, groups: Range<u64>) {
         let mut verified = self.verified();
         groups.for_each(|group| verified.insert(group));
+    }
+
+    /// The blob for serving these groups, if they are verified.
+    pub(crate) fn open_groups(&self, groups: Range<u64>) -> Option<OpenBlob> {
+        let Files { data, outboard } = self.files.get().filter(|_| self.missing(groups).is_empty())?;
+        Some(OpenBlob {
+            len: self.len,
+            data: data.try_clone().ok()?,
+            outboard: Outboard::File(outboard.try_clone().ok()?),
+        })
     }
 
     /// Gives the complete blob its name, durably. Fails if a group is missing.

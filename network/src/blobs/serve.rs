@@ -114,7 +114,9 @@ async fn answer_get(
     let page = matches!(share, Share::Stranger(_))
         || inner.uplink.is_last(&peer)
         || !Arc::ptr_eq(&store, &inner.store);
-    let blob = match blocking(move || store.open_blob(&get.root)).await {
+    let arriving =
+        inner.downlink.partial(&get.root).and_then(|partial| partial.open_groups(get.groups.clone()));
+    let blob = match blocking(move || arriving.map_or_else(|| store.open_blob(&get.root), Ok)).await {
         Ok(blob) => blob,
         Err(StoreError::NotFound { .. }) => return reply(send, Reply::NotFound).await,
         Err(error) => {

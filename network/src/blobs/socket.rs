@@ -70,6 +70,13 @@ impl Traffic {
     pub fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
+
+    /// Counts bytes that came another way, and waits until the download cap allows them.
+    #[doc(hidden)]
+    pub async fn receive(&self, bytes: u64) {
+        self.received.fetch_add(bytes, Ordering::Relaxed);
+        self.down.acquire(bytes).await;
+    }
 }
 
 /// Binds a UDP socket with large kernel buffers.

@@ -162,6 +162,25 @@ impl BlobStore {
         Ok(root)
     }
 
+    /// Stores a file that nothing will change, if it is the blob `root`. The two share their disk space where the file system allows.
+    #[doc(hidden)]
+    pub fn link_file(&self, path: &Path, root: Hash) -> Result<(), StoreError> {
+        let data = File::open(path).map_err(|error| StoreError::io(path, error))?;
+        let len = data.metadata().map_err(|error| StoreError::io(path, error))?.len();
+        let outboard = checked_outboard(&root, path, &data, len)?;
+        // Windows refuses this for a file that is only read.
+        let _ = data.sync_all();
+        if fs::hard_link(path, self.path(&root)).is_err() {
+            self.insert_file(path)?;
+        } else if len >= OUTBOARD_FROM {
+            let temporary = Temporary::new(self)?;
+            temporary.write(self, &outboard)?;
+            temporary.rename(self, &self.outboard_path(&root))?;
+        }
+        self.part_paths(&root).iter().try_for_each(|path| remove_if_there(path))?;
+        self.sync_folder()
+    }
+
     /// Whether the complete blob is here (its bytes are not read).
     pub fn contains(&self, root: &Hash) -> bool {
         self.path(root).is_file()

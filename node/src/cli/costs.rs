@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
 use crate::daemon::limits::{Guard, bytes_of, memory_limit};
+use crate::daemon::model_sources::{Expected, Nearest};
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::terminal::output::{bytes, duration};
@@ -42,6 +43,10 @@ pub(super) struct Costs {
     /// Whether that is the members' speed, and not an assumption.
     measured: bool,
     download: u64,
+    /// Where a pretrained model is expected to come from.
+    model_source: Option<Nearest>,
+    #[serde(skip)]
+    model_text: Option<String>,
     memory: u64,
     disk: u64,
     sent_per_day: u64,
@@ -187,6 +192,8 @@ impl Costs {
             steps_per_second: around.steps_per_second,
             measured: measured.is_some(),
             download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
+            model_source: None,
+            model_text: None,
             memory: memory_of(manifest, config, uses_script, needs.memory.total()),
             disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
             sent_per_day: daily.sent_per_day,
@@ -196,6 +203,21 @@ impl Costs {
             is_candidate: config.stand,
             seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),
         }
+    }
+
+    /// The costs if a pretrained model comes from its nearest source.
+    pub(super) fn with_model(self, model: Option<Expected>) -> Costs {
+        let Some(Expected { source, text, saved, from_hub }) = model else { return self };
+        let download = self.download.saturating_sub(saved).saturating_add(from_hub);
+        let disk = self.disk.saturating_sub(if source == Nearest::Session { saved } else { 0 });
+        let model_text = Some(
+            text + &if from_hub > 0 {
+                format!("; its cache keeps {}", bytes(from_hub))
+            } else {
+                String::new()
+            },
+        );
+        Costs { download, disk, model_source: Some(source), model_text, ..self }
     }
 
     pub(super) fn text(&self) -> String {
@@ -219,8 +241,15 @@ impl Costs {
             let condition = if self.is_candidate { "" } else { " (only with --candidate)" };
             ("a day as a voter", format!("{up} up, {down} down, {written} written{condition}"))
         });
-        let rows: String =
-            rows.iter().chain(&as_voter).map(|(name, value)| format!("\n  {name:20}  {value}")).collect();
+        let (source, (first, rest)) =
+            (self.model_text.clone().map(|text| ("model from", text)), rows.split_at(1));
+        let rows: String = first
+            .iter()
+            .chain(&source)
+            .chain(rest)
+            .chain(&as_voter)
+            .map(|(name, value)| format!("\n  {name:20}  {value}"))
+            .collect();
         format!(
             "Estimated cost of {name}, with {peers} peers at {speed} {steps_per_second:.2} steps/s:{rows}"
         )

@@ -13,7 +13,6 @@ use driftless_protocol::agreed::manifest::{Gaps, Manifest};
 use driftless_protocol::basics::quantity::size;
 
 use crate::creation::source::pretrained::Pretrained;
-use crate::creation::source::texts::TextOptions;
 use crate::creation::validation::Validation;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
@@ -347,7 +346,7 @@ impl PretrainedFlags {
     /// The model of `--from`, if that was given.
     pub(super) fn model(&self, quantization: Option<Quantization>) -> Option<Pretrained> {
         let PretrainedFlags { from, context, lora } = self.clone();
-        Some(Pretrained { folder: from?, context, lora, quantization, text: TextOptions::default() })
+        Some(Pretrained { folder: from?, context, lora, quantization, ..Pretrained::default() })
     }
 }
 

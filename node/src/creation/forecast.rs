@@ -1,18 +1,17 @@
 //! Tells the creator of a session what to expect of it.
 
-use std::time::Duration;
-
 use driftless_presets::settings::{Settings, decide, default_tokens};
 use driftless_protocol::agreed::manifest::{Admission, Data, DataFile, Manifest};
 use driftless_protocol::basics::rate::Rate;
-use driftless_protocol::planner::{Circumstances, Line, ON_A_LINE, plan};
+use driftless_protocol::planner::{Circumstances, Line, plan};
 
 use super::config::{Overrides, deadline_for, preset_of};
 use super::fine_tuning::FineTuning;
 use super::request::{Request, for_estimates};
 use super::source::Source;
+use super::whole_job::{WholeJob, lead};
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes, duration};
+use crate::terminal::output::Output;
 use driftless_runtime::engine::shape_of;
 
 /// Below this share of counted compute, `new` warns.
@@ -146,10 +145,12 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
         false => "estimated from measurements of this size",
     };
     let (peers, batch) = (around.peers.contributors, manifest.training.batch);
+    let lead = lead(settings, request);
+    let machine = if lead > 1.0 { "the fastest of them alone" } else { "one tuned machine" };
     let mut text = format!(
-        "{peers} peers reach a loss about {:.1} times as soon as one tuned machine ({basis}), at {:.0} tokens per second each, in \
+        "{peers} peers reach a loss about {:.1} times as soon as {machine} ({basis}), at {:.0} tokens per second each, in \
          {:.0} rounds of {} steps with batch size {batch}",
-        worth.machines,
+        worth.machines / lead,
         around.steps_per_second * f64::from(batch) * f64::from(manifest.model.context()),
         worth.rounds,
         settings.estimate(&request.likely_peers()).plan.steps,
@@ -162,9 +163,10 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
     }
     if let Some(fast) = worth_with_fast_voters(settings).filter(|fast| *fast > 1.1 * worth.machines) {
         text += &format!(
-            ". If {} candidates have lines of {}, they are elected and raise that factor to {fast:.1}",
+            ". If {} candidates have lines of {}, they are elected and raise that factor to {:.1}",
             around.peers.voters,
-            fibre()
+            fibre(),
+            fast / lead
         );
     }
     text.extend(
@@ -196,64 +198,33 @@ fn advice(settings: &Settings, request: &Request) -> String {
     }
     if peers > 1 && matches!(request.source, Source::Pretrained(_)) {
         text += &fine_tuning_advice(settings, request).unwrap_or_default();
-    } else if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < 1.0) {
+    } else if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < lead(settings, request)) {
         text += ONE_MACHINE;
     }
     text
 }
 
-/// The download of a pretrained model from the creator, who trains alone until the others have it.
-pub(crate) struct Download {
-    bytes: u64,
-    pub seconds: f64,
-    /// What the peers are worth over the whole session.
-    pub worth: f64,
-}
-
-impl Download {
-    pub(crate) fn of(Settings { manifest, around, worth, .. }: &Settings) -> Option<Download> {
-        let bytes = manifest.origin.base().map_or(4 * manifest.model.parameters(), |base| base.length);
-        let rate =
-            [around.lines.voter.up, around.lines.contributor.down].into_iter().filter_map(Rate::limit).min();
-        let seconds = rate.map_or(0.0, |rate| bytes as f64 * ON_A_LINE / rate as f64);
-        let speed = around.steps_per_second
-            * f64::from(manifest.training.batch)
-            * f64::from(manifest.model.context());
-        let left = (1.0 - seconds * speed / around.tokens as f64).max(0.0);
-        let together = left * plan(manifest, around).pace.seconds;
-        Some(Download {
-            bytes,
-            seconds,
-            worth: (seconds + together * (*worth)?.machines) / (seconds + together),
-        })
-    }
-}
-
-/// Says what the model's download costs, and whether one machine or LoRA would be better.
+/// Says how long the whole job takes, and whether one machine or LoRA would be better.
 fn fine_tuning_advice(settings: &Settings, request: &Request) -> Option<String> {
-    let (download, mut text) = (Download::of(settings)?, String::new());
-    if settings.worth?.machines > CLEAR_GAIN * download.worth {
-        text += &format!(
-            ". The others first download the model ({}) from the creator, which takes at least {} and lowers the factor to {:.1}",
-            bytes(download.bytes),
-            duration(Duration::from_secs(download.seconds.ceil() as u64)),
-            download.worth
-        );
-    }
-    if download.worth < CLEAR_GAIN {
+    let job = WholeJob::of(settings, request)?;
+    let mut text = format!(". {}", job.text());
+    if job.speedup() < CLEAR_GAIN {
         text += ONE_MACHINE;
     }
     let whole = shape_of(&settings.manifest.model).language().filter(|shape| shape.adapters.is_none());
     let adapted = whole.and_then(|shape| {
         let overrides = Overrides { budget_tokens: Some(settings.around.tokens), ..request.overrides };
         let tuned = FineTuning { shape, quantization: None }.with_adapters();
-        Download::of(&for_likely_peers(self::settings(request, Some(tuned), overrides).ok()?, request))
+        WholeJob::of(
+            &for_likely_peers(self::settings(request, Some(tuned), overrides).ok()?, request),
+            request,
+        )
     });
-    if let Some(Download { worth, .. }) =
-        adapted.filter(|other| other.worth > CLEAR_GAIN * download.worth.max(1.0))
+    if let Some(speedup) =
+        adapted.map(|other| other.speedup()).filter(|other| *other > CLEAR_GAIN * job.speedup().max(1.0))
     {
         text += &format!(
-            ". LoRA suits these links better: with --lora, the factor is {worth:.1} over one machine with LoRA"
+            ". LoRA suits these links better: with --lora, the speedup is {speedup:.1} over one machine with LoRA"
         );
     }
     Some(text)

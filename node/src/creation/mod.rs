@@ -22,11 +22,13 @@ pub(crate) mod fine_tuning;
 pub(crate) mod forecast;
 pub(crate) mod hub;
 mod listing;
+pub(crate) mod original;
 pub(crate) mod outlook;
 pub(crate) mod request;
 pub(crate) mod source;
 pub(crate) mod successor;
 pub(crate) mod tuning;
 pub(crate) mod validation;
+pub(crate) mod whole_job;
 
 pub(crate) use driftless_presets::{presets, step_size, tables};

@@ -7,14 +7,17 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::agreed::membership::ControlPage;
+use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::creation::hub::Hub;
 use crate::daemon::foreground::Opening;
+use crate::daemon::model_sources::ModelSources;
 use crate::error::CommandError;
 use crate::terminal::output::bytes;
 use driftless_network::bandwidth::Caps;
-use driftless_runtime::session::node::{JoinProgress, Node, NodeError, Reading, outage_note};
+use driftless_runtime::session::node::{JoinHooks, JoinProgress, Node, NodeError, Reading, outage_note};
 
 /// What an invitation's peers say about their session.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,6 +93,7 @@ pub(crate) async fn download(
     data: Vec<PathBuf>,
     reading: Reading<'_>,
     caps: Caps,
+    (sources, hub): (&ModelSources, &Hub),
     updates: &watch::Sender<Opening>,
 ) -> Result<bool, CommandError> {
     let note = reading.note;
@@ -126,6 +130,14 @@ pub(crate) async fn download(
         note(outage_note(has_begun));
         updates.send_modify(|opening| opening.is_cut_off = has_begun);
     };
-    node.join_reading(invitation, data, reading, caps, &mut progress, &outage).await?;
+    let activity = |line: &str| {
+        note(line);
+        if !line.starts_with("note:") {
+            updates.send_modify(|opening| (opening.what, opening.download) = (line.into(), None));
+        }
+    };
+    let model = |charter, blobs, traffic| sources.fetch(hub, charter, blobs, traffic, &activity).boxed();
+    let hooks = JoinHooks { progress: &mut progress, outage: &outage, model: Some(&model) };
+    node.join_with(invitation, data, reading, caps, hooks).await?;
     Ok(follows)
 }

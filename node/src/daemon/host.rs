@@ -11,6 +11,7 @@ use crate::daemon::download::{Inspection, download, inspect};
 use crate::daemon::foreground::{Foreground, Opening};
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Handover, Question, Verb, ask};
+use crate::daemon::model_sources::ModelSources;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::error::CommandError;
 use crate::error::no_privacy;
@@ -194,6 +195,7 @@ impl Host {
         &mut self,
         invitation: &Invitation,
         (data, columns): (&[PathBuf], &[String]),
+        model: ModelSources,
         typed: &SettingsWithProxy,
         output: Output,
     ) -> Result<(), CommandError> {
@@ -202,16 +204,25 @@ impl Host {
                 let (node, (sender, updates)) = (foreground.node().clone(), progress_of(invitation));
                 let caps = typed.resolve(node.folder().path().to_owned())?.0.caps;
                 let reading = Reading { columns, note: &move |line| output.note(line) };
+                let hub = typed.clone().hub(Some(node.folder().path().to_owned()), output);
                 let follows = foreground
-                    .before(updates, download(&node, invitation, data.to_vec(), reading, caps, &sender))
+                    .before(
+                        updates,
+                        download(&node, invitation, data.to_vec(), reading, caps, (&model, &hub), &sender),
+                    )
                     .await??;
                 foreground.set_follow_reported(follows);
             }
             Host::Other(node) => {
                 let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
                 let (data, columns) = (data.iter().map(absolute).collect(), columns.to_vec());
-                let handover =
-                    Handover { data, columns, settings: toml_of(&typed.settings)?, ..Handover::default() };
+                let handover = Handover {
+                    data,
+                    columns,
+                    model,
+                    settings: toml_of(&typed.settings)?,
+                    ..Handover::default()
+                };
                 let answer = node.errand(Verb::Fetch, invitation, handover, output).await?;
                 answer["notes"]
                     .as_array()

@@ -25,6 +25,37 @@ pub enum ExtendedMessage {
     TooSlow(PeerKey),
     /// A site's validation metrics, and those that its script has named, each as the bits of an f32.
     Metrics(Validation, Vec<(String, u32)>),
+    /// A request of a joiner that is still getting the session's files. The driver answers it.
+    Downloading(DownloadState),
+    /// The answer to `Downloading`: some of the other joiners.
+    Downloaders(Vec<(PeerKey, DownloadState)>),
+}
+
+/// How far a joiner's download has come. All joiners of a session cut its files into the same pieces.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[non_exhaustive]
+pub struct DownloadState {
+    /// Its data plane addresses. There are none while it serves nothing.
+    pub addresses: Vec<String>,
+    /// One bit for each piece that it has, beginning with the lowest bit of the first byte.
+    pub held: Vec<u8>,
+    /// The pieces that it is getting from the session's creator.
+    pub claimed: Vec<u32>,
+}
+
+impl DownloadState {
+    /// The most pieces of a download.
+    pub const MAX_PIECES: usize = 8192;
+    /// The most joiners in an answer.
+    pub const MAX_LISTED: usize = 8;
+
+    fn is_bounded(&self) -> bool {
+        self.addresses.len() <= limits::ADDRESSES
+            && self.addresses.iter().all(|address| address.len() <= 64)
+            && self.held.len() <= Self::MAX_PIECES / 8
+            && self.claimed.len() <= 64
+    }
 }
 
 /// An input for [`Session::handle_extended`](super::Session::handle_extended).
@@ -38,6 +69,8 @@ pub enum ExtendedInput {
     Changes(Vec<Change>),
     /// The remainder of a command to the engine is done: of the encoding for this slot, or else of a checkpoint.
     Finished(Option<Slot>, WorkDone),
+    /// Whether a joiner is still getting the session's files. A complete session does not end meanwhile.
+    HasDownloaders(bool),
 }
 
 /// An output or event from [`Session::poll_extended`](super::Session::poll_extended). A driver may ignore those that it does not know.
@@ -59,8 +92,19 @@ impl ExtendedMessage {
     /// Decodes a message. It fails for the bytes of a `Message`, and for a message of a later release.
     pub fn from_bytes(bytes: &[u8]) -> Result<ExtendedMessage, WireError> {
         match wire::decode("message", bytes, limits::MESSAGE)? {
-            (TAG, message) => Ok(message),
+            (TAG, message) if Self::is_bounded(&message) => Ok(message),
+            (TAG, _) => Err(WireError::OutOfBounds { what: "message", field: "download" }),
             _ => Err(WireError::OutOfBounds { what: "message", field: "tag" }),
+        }
+    }
+
+    fn is_bounded(&self) -> bool {
+        match self {
+            ExtendedMessage::Downloading(state) => state.is_bounded(),
+            ExtendedMessage::Downloaders(all) => {
+                all.len() <= DownloadState::MAX_LISTED && all.iter().all(|(_, state)| state.is_bounded())
+            }
+            _ => true,
         }
     }
 }
@@ -81,6 +125,11 @@ mod tests {
             Validation { height: 5, rows: 10, loss: 0, accuracy: None, balanced_accuracy: None, auc: None };
         let named = ExtendedMessage::Metrics(plain, vec![("f1".into(), 7)]);
         assert_eq!(named.to_bytes(), [40, 3, 5, 10, 0, 0, 0, 0, 1, 2, b'f', b'1', 7]);
+        let state = DownloadState { addresses: vec!["a".into()], held: vec![5], claimed: vec![1] };
+        assert_eq!(ExtendedMessage::Downloading(state.clone()).to_bytes(), [40, 4, 1, 1, b'a', 1, 5, 1, 1]);
+        assert_eq!(ExtendedMessage::Downloaders(Vec::new()).to_bytes(), [40, 5, 0]);
+        let too_long = ExtendedMessage::Downloading(DownloadState { held: vec![0; 1025], ..state });
+        assert!(ExtendedMessage::from_bytes(&too_long.to_bytes()).is_err());
         assert!(Message::from_bytes(&bytes).is_err());
         assert!(ExtendedMessage::from_bytes(&[39, 0, 1, 7]).is_err());
     }

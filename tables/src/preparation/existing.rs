@@ -11,7 +11,10 @@ use super::{Dataset, Prepared, failed, sharding};
 
 /// The given files are not the dataset that the session shares.
 #[derive(Debug, thiserror::Error)]
-#[error("the files given with --data do not give the session's samples; omit --data to download them")]
+#[error(
+    "the files given with --data do not give the session's samples; omit --data to download them. For all members to train on \
+     their own data, the session must be created with --private"
+)]
 pub struct OtherSamples;
 
 /// Prepares this peer's own files for an existing session, whose tokenizer and settings are in `blobs`. Returns them

@@ -120,7 +120,7 @@ impl Summary {
         let (count, split) = (held_out().count(), self.names_of(Split::Validation));
         let what = match count {
             0 if self.is_split => "nothing is held out, so there is no validation loss".into(),
-            0 => "the last tenth of each dataset is held out for validation, and is not trained on".into(),
+            0 => "the last tenth is held out".into(),
             _ if !split.is_empty() => return format!("data: the validation split is {split} ({count})"),
             _ if held_out().all(|(extent, _)| extent.is_document) => {
                 format!(
@@ -142,7 +142,7 @@ impl Summary {
         let is_lost =
             count > 0 && held_out().all(|(extent, _)| !extent.is_document && extent.first > context);
         let lost = if is_lost { ", but none of them fits, so there is no validation loss" } else { "" };
-        format!("data: {what}{lost}; the creator's --validation changes that")
+        format!("data: {what}{lost} (`new --validation` changes that)")
     }
 
     fn names_of(&self, wanted: Split) -> String {

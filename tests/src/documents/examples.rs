@@ -60,10 +60,13 @@ impl Reader {
             std::fs::write(at(table), format!("age,systolic_bp,cholesterol,sex,admitted,readmitted\n{rows}"))
                 .unwrap();
         }
-        for model in ["distilgpt2", "smollm2"] {
-            std::fs::create_dir(at(model)).unwrap();
+        std::fs::write(at("more-chats.jsonl"), chats(100)).unwrap();
+        let cached = "cache/models--HuggingFaceTB--SmolLM2-135M-Instruct";
+        for model in ["distilgpt2", "smollm2", &format!("{cached}/snapshots/c0ffee")] {
             write_model(&at(model));
         }
+        std::fs::create_dir(at(cached).join("refs")).unwrap();
+        std::fs::write(at(cached).join("refs/main"), "c0ffee").unwrap();
         Reader { creator: None, joiner: None, folder, saves_invitation: true }
     }
 
@@ -72,6 +75,7 @@ impl Reader {
         command
             .current_dir(folder)
             .envs(["XDG_DATA_HOME", "HOME"].map(|name| (name, folder.join(who))))
+            .envs([("HF_HUB_CACHE", folder.join("cache")), ("HF_HUB_OFFLINE", "1".into())])
             .stdin(Stdio::null());
         command
     }

@@ -20,6 +20,7 @@ mod silos;
 mod stalls;
 mod throttled;
 mod torture;
+mod whole_job;
 
 use std::process::ExitCode;
 
@@ -37,6 +38,7 @@ enum Measurement {
     Crowd(crowd::Arguments),
     FastLines(fast_lines::Arguments),
     LateFriends(late_friends::Arguments),
+    WholeJob(whole_job::Arguments),
     Throttled(throttled::Arguments),
     Machines(machines::Arguments),
     Homes(homes::Arguments),
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
         Measurement::Crowd(arguments) => crowd::run(arguments),
         Measurement::FastLines(arguments) => fast_lines::run(arguments),
         Measurement::LateFriends(arguments) => late_friends::run(arguments),
+        Measurement::WholeJob(arguments) => whole_job::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Machines(arguments) => machines::run(arguments),
         Measurement::Homes(arguments) => homes::run(arguments),

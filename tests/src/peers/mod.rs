@@ -9,5 +9,6 @@
 
 mod built;
 pub mod failure;
+pub mod hub;
 pub mod process;
 pub mod program;

@@ -214,6 +214,12 @@ impl Running {
     #[track_caller]
     pub fn interrupt(&mut self) -> String {
         self.signal(libc::SIGINT);
+        self.notes_at_end()
+    }
+
+    /// Waits until it ends without an error, and returns its error output.
+    #[track_caller]
+    pub fn notes_at_end(&mut self) -> String {
         assert_eq!(self.wait(), Some(0));
         self.errors.recv_timeout(TIMEOUT).unwrap()
     }

@@ -89,6 +89,11 @@ impl WeightFiles {
 }
 
 impl<'a> Weights<'a> {
+    /// All tensors, by their names.
+    pub(in crate::huggingface) fn all(&self) -> impl Iterator<Item = (String, TensorView<'a>)> {
+        self.0.iter().flat_map(|(_, tensors)| tensors.tensors())
+    }
+
     /// The tensor of this name, and its file.
     pub(in crate::huggingface) fn tensor(&self, name: &str) -> Option<(&'a Path, TensorView<'a>)> {
         self.0.iter().find_map(|(path, tensors)| Some((*path, tensors.tensor(name).ok()?)))

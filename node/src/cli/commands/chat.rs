@@ -34,6 +34,9 @@ pub struct ChatArguments {
     /// The system prompt [default: the template's own, if it has one].
     #[arg(long, value_name = "TEXT")]
     pub system: Option<String>,
+    /// Let the pretrained model answer without the LoRA adapters, or else as it was before this session, for comparison.
+    #[arg(long)]
+    pub original: bool,
     /// The most tokens in an answer.
     #[arg(long, default_value_t = 1024)]
     pub length: usize,
@@ -53,7 +56,14 @@ pub struct ChatArguments {
 
 /// Answers each message, and prints the answers as they are generated.
 pub(crate) fn run(options: &ChatArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
+    let mut offline = load_built_in(dir, options.state.session.as_deref(), output)?;
+    if options.original {
+        offline.state = match offline.base() {
+            // New adapters add nothing to the model.
+            Some(_) => offline.charter.genesis_state(),
+            None => offline.beginning()?,
+        };
+    }
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
     let template = ChatTemplate::of(&settings.companions).map_err(CommandError::Failed)?;

@@ -13,8 +13,10 @@ use super::{open_sessions, replying};
 use crate::cli::costs::{Costs, DatasetCopy};
 use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, TableFileFlags};
 use crate::cli::terms::{self, TermsArguments};
+use crate::creation::original;
 use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
+use crate::daemon::model_sources::ModelSources;
 use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::daemon::{reach, saved};
 use crate::error::CommandError;
@@ -24,6 +26,7 @@ use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::{advice, gpu_driver};
 use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
+use driftless_runtime::store::Folder;
 use driftless_runtime::store::size::folder_size;
 
 #[doc(hidden)]
@@ -55,6 +58,16 @@ pub(crate) struct Options {
     /// [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
+    /// A folder that has the session's pretrained model, so that it need not be downloaded. The Hugging Face cache and the other
+    /// sessions of the data folder are searched anyway.
+    #[arg(long, value_name = "DIR")]
+    pub base: Option<PathBuf>,
+    /// Do not download the pretrained model from the Hugging Face Hub, but from the peers [default with private data].
+    #[arg(long)]
+    pub no_hub: bool,
+    /// Download the pretrained model from the Hugging Face Hub, also in a session with private data.
+    #[arg(long, conflicts_with = "no_hub")]
+    pub hub: bool,
     /// Follow the session without training: keep the model up to date, but contribute nothing. It needs no --data.
     #[arg(long)]
     pub follow: bool,
@@ -68,7 +81,7 @@ pub(crate) struct Options {
     /// terminal without --yes, and otherwise fail after 30 seconds].
     #[arg(long)]
     pub wait: bool,
-    /// Act as if nobody were at the terminal: do not ask before a large commitment, or wait for a reply to be accepted.
+    /// Act as in a script: do not ask before a large commitment, or wait for a reply to be accepted.
     #[arg(long)]
     pub yes: bool,
     /// Join even if the estimate exceeds the free disk space, the free memory or a limit.
@@ -108,9 +121,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let given = typed.clone();
     let (typed, invitation) = saved::joined_before(&dir, typed, invitation)?;
     let (config, proxy) = typed.resolve(dir)?;
-    if let Some(path) = options.data.iter().find(|path| !path.exists()) {
+    if let Some(path) = options.data.iter().chain(&options.base).find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
+    let sources =
+        ModelSources::new(options.base.as_deref(), (options.hub || options.no_hub).then_some(options.hub));
     let mut host = Host::start(&given, &config, proxy, output).await?;
     let own = host.folder().session(invitation.session);
     match &host {
@@ -130,7 +145,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             say_contacting(&invitation, output);
             let inspection;
             (inspection, has_replied) = replying::inspect(&mut host, &invitation, options, output).await?;
-            let (manifest, costs) = costs_of(&inspection, &invitation, &config, copy, options.script)?;
+            let (manifest, costs) =
+                costs_of(&inspection, &invitation, &config, copy, options.script, (&sources, host.folder()))?;
             (manifest, Some(costs))
         }
     };
@@ -191,7 +207,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             .map_err(crate::terminal::files::failed(own.path()))?;
         own.keep_private_data(&[])?;
     }
-    host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;
+    host.download(&invitation, (&options.data, &options.columns.names), sources, &typed, output).await?;
+    options.base.iter().try_for_each(|folder| original::remember(&own, folder))?;
     // After a restart, the inviter needs the port that the reply has named.
     has_replied.then(|| reach::publish_if_open(&own, manifest.manifest())).transpose()?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
@@ -230,11 +247,12 @@ fn costs_of(
     config: &Config,
     copy: DatasetCopy,
     uses_script: bool,
+    (sources, home): (&ModelSources, &Folder),
 ) -> Result<(SignedManifest, Costs), CommandError> {
     let manifest = inspection.manifest(invitation)?;
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let costs = Costs::of(&charter, invitation, inspection.activity, config, copy, uses_script);
-    Ok((manifest, costs))
+    Ok((manifest, costs.with_model(sources.expected(home, &charter))))
 }
 
 /// `driftless plan INVITATION`: shows what `join` would, and fails if the session does not fit.
@@ -245,7 +263,9 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
     say_contacting(&invitation, output);
     let inspection = host.inspect(&invitation, output).await?;
-    let (manifest, costs) = costs_of(&inspection, &invitation, &config, DatasetCopy::default(), false)?;
+    let model = (&ModelSources::new(None, None), host.folder());
+    let (manifest, costs) =
+        costs_of(&inspection, &invitation, &config, DatasetCopy::default(), false, model)?;
     let own = host.folder().session(invitation.session);
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;

@@ -3,16 +3,21 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, Write};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use driftless_network::blobs::Traffic;
 use reqwest::header::{AsHeaderName, CONTENT_RANGE, LINK, LOCATION, RANGE, RETRY_AFTER};
 use reqwest::{Response, StatusCode, Url, redirect};
 
 use crate::terminal::output::Output;
 
 /// How often a request is repeated while it brings nothing.
-pub(super) const RETRIES: u32 = 5;
+const RETRIES: u32 = 5;
+/// The same for a joiner, who can turn to the peers. It also gives up on a download that brings less than [`CRAWL`] bytes within the
+/// time that a connection may be silent.
+const JOINER_RETRIES: u32 = 1;
+const CRAWL: u64 = 64 << 10;
 /// The longest wait that the Hub can ask for. Its rate limits last five minutes.
 const LONGEST_WAIT: Duration = Duration::from_secs(301);
 const REDIRECTS: usize = 10;
@@ -27,6 +32,8 @@ pub(super) struct Access {
     pub timeout: Duration,
     /// The wait before the first retry. It doubles with each.
     pub wait: Duration,
+    /// A joiner's counters and bandwidth limit.
+    pub traffic: Option<Arc<Traffic>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +87,16 @@ impl Client {
         Ok(Client { http: builder.build()?, access, output, answers: Mutex::default() })
     }
 
+    /// Whether it gets a model that a session names, and not one that the user does.
+    pub(super) fn is_for_joiner(&self) -> bool {
+        self.access.traffic.is_some()
+    }
+
+    /// How often a request is repeated while it brings nothing.
+    pub(super) fn retries(&self) -> u32 {
+        if self.is_for_joiner() { JOINER_RETRIES } else { RETRIES }
+    }
+
     /// The address of these path segments on the Hub.
     pub(super) fn url<'a>(&self, segments: impl IntoIterator<Item = &'a str>) -> Url {
         let mut url = self.access.endpoint.clone();
@@ -124,7 +141,7 @@ impl Client {
             if len > longest {
                 (failures, longest) = (0, len);
             }
-            if failures == RETRIES {
+            if failures == self.retries() {
                 return Err(failure);
             }
             self.pause(failure, &mut failures).await?;
@@ -146,9 +163,22 @@ impl Client {
         file.seek(std::io::SeekFrom::Start(from))?;
         let bar =
             progress_bar(response.content_length().map(|rest| from + rest), self.output).with_position(from);
+        let (mut since, mut arrived) = (Instant::now(), 0);
         while let Some(chunk) = response.chunk().await? {
             file.write_all(&chunk)?;
             bar.inc(chunk.len() as u64);
+            let Some(traffic) = &self.access.traffic else { continue };
+            arrived += chunk.len() as u64;
+            if arrived < CRAWL
+                && since.elapsed() > self.access.timeout
+                && traffic.down.ready_in(CRAWL).is_zero()
+            {
+                return Err(Failure::Answer("the download has nearly stopped"));
+            }
+            traffic.receive(chunk.len() as u64).await;
+            if arrived >= CRAWL {
+                (since, arrived) = (Instant::now(), 0);
+            }
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, Failure, RETRIES};
+use super::client::{Client, Failure};
 use super::name::Name;
 use crate::error::CommandError;
 
@@ -83,7 +83,7 @@ impl Listing {
         let (mut url, mut files, mut visited) = (url("tree", &sha), Vec::new(), BTreeSet::new());
         url.set_query(Some("recursive=true&expand=false"));
         while visited.len() < MAX_PAGES && visited.insert(url.clone()) {
-            let page = client.read(&url, ANSWER_BYTES, RETRIES).await?;
+            let page = client.read(&url, ANSWER_BYTES, client.retries()).await?;
             for item in parse::<Vec<Item>>(&page.bytes)? {
                 if let Item::File { path, size, oid, lfs } = item {
                     let etag = Some(lfs.map_or(oid, |large| large.oid)).filter(|etag| is_hash(etag));

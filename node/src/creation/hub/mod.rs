@@ -6,10 +6,11 @@ mod name;
 mod snapshot;
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use driftless_compute::huggingface;
+use driftless_network::blobs::Traffic;
 use driftless_tables::datasets;
 
 use crate::error::CommandError;
@@ -58,7 +59,18 @@ impl Hub {
         }
     }
 
-    /// The same for the arguments of `--data`.
+    /// Downloads the configuration and the weights alone of a model that a session names, and returns its folder. The name is
+    /// untrusted, so a model of more than this many `parameters` is refused first.
+    pub(crate) async fn weights(
+        &self,
+        name: Name<'_>,
+        parameters: usize,
+        traffic: Arc<Traffic>,
+    ) -> Result<PathBuf, CommandError> {
+        self.connect(Some(traffic))?.weights(name, parameters).await
+    }
+
+    /// The same as [`Hub::model`] for the arguments of `--data`.
     pub(crate) async fn dataset(&self, data: &[PathBuf]) -> Result<Fetched, CommandError> {
         let mut fetched = Fetched::default();
         for path in data {
@@ -77,20 +89,18 @@ impl Hub {
     fn connection(&self) -> Result<&Connection, CommandError> {
         match self.connection.get() {
             Some(connection) => Ok(connection),
-            None => self.connect().map(|connection| self.connection.get_or_init(|| connection)),
+            None => self.connect(None).map(|connection| self.connection.get_or_init(|| connection)),
         }
     }
 
     /// Follows the environment variables of `huggingface_hub`.
-    fn connect(&self) -> Result<Connection, CommandError> {
-        let home = path_in("HF_HOME").or_else(|| Some(path_in("XDG_CACHE_HOME")?.join("huggingface")));
-        let home = home.or_else(|| Some(std::env::home_dir()?.join(".cache/huggingface")));
+    fn connect(&self, traffic: Option<Arc<Traffic>>) -> Result<Connection, CommandError> {
         let failed = |text: &str| CommandError::Failed(text.into());
-        let home = home.ok_or_else(|| failed("there is no home folder for downloads; set HF_HOME"))?;
-        let (cache, output) = (path_in("HF_HUB_CACHE").unwrap_or(home.join("hub")), self.output);
-        if variable("HF_HUB_OFFLINE")
-            .is_some_and(|value| ["1", "on", "yes", "true"].contains(&&*value.to_lowercase()))
-        {
+        let (home, cache) = home()
+            .zip(cache())
+            .ok_or_else(|| failed("there is no home folder for downloads; set HF_HOME"))?;
+        let output = self.output;
+        if is_offline() {
             return Ok(Connection { client: None, cache, output });
         }
         let saved = || std::fs::read_to_string(path_in("HF_TOKEN_PATH").unwrap_or(home.join("token"))).ok();
@@ -103,11 +113,28 @@ impl Hub {
             proxy: (self.proxy)()?,
             timeout: Duration::from_secs(seconds.unwrap_or(10).into()),
             wait: Duration::from_millis(500),
+            traffic,
         };
         let client = Client::new(access, output)
             .map_err(|error| failed(&format!("cannot set up a client for the Hugging Face Hub: {error}")))?;
         Ok(Connection { client: Some(client), cache, output })
     }
+}
+
+fn home() -> Option<PathBuf> {
+    let home = path_in("HF_HOME").or_else(|| Some(path_in("XDG_CACHE_HOME")?.join("huggingface")));
+    home.or_else(|| Some(std::env::home_dir()?.join(".cache/huggingface")))
+}
+
+/// The folder of the downloads.
+pub(crate) fn cache() -> Option<PathBuf> {
+    path_in("HF_HUB_CACHE").or_else(|| Some(home()?.join("hub")))
+}
+
+/// Whether the environment forbids requests to the Hub.
+pub(crate) fn is_offline() -> bool {
+    variable("HF_HUB_OFFLINE")
+        .is_some_and(|value| ["1", "on", "yes", "true"].contains(&&*value.to_lowercase()))
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -133,10 +160,13 @@ impl Connection {
         let snapshot = Snapshot::find(name, &self.cache, self.client.as_ref(), self.output).await?;
         let (names, folder): (Vec<String>, _) =
             (snapshot.files().map(String::from).collect(), snapshot.folder());
-        if let Some(reason) = huggingface::unsupported_format(&names) {
+        let has = |file: &str| names.iter().any(|name| name == file);
+        let is_adapter = ADAPTER.iter().all(|file| has(file)) && !has(CONFIG);
+        if is_adapter {
+            snapshot.fetch(&ADAPTER).await?;
+        } else if let Some(reason) = huggingface::unsupported_format(&names) {
             return Err(CommandError::Failed(format!("{name}: {reason}")));
         }
-        let has = |file: &str| names.iter().any(|name| name == file);
         let is_setting = |file: &&String| match file.as_str() {
             "vocab.json" | "merges.txt" | "added_tokens.json" => !has("tokenizer.json"),
             file if huggingface::is_vocabulary(file) => false,
@@ -156,17 +186,27 @@ impl Connection {
                 self.output.note(&format!("warning: exports will lack one of the model's files: {error}"));
             }
         }
-        if files == Files::All {
+        if files == Files::All && !is_adapter {
             // Refuse an unsupported model before the long download.
             huggingface::read_shape(&folder)?;
-            let mut weights = vec!["model.safetensors".to_owned()];
-            if !has(&weights[0]) && has(INDEX) {
-                snapshot.fetch(&[INDEX]).await?;
-                weights = huggingface::listed_weights(&folder.join(INDEX))?.into_iter().collect();
-            }
-            snapshot.fetch(&weights.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+            fetch_weights(&snapshot, u64::MAX).await?;
         }
         snapshot.keep().map(|()| folder)
+    }
+
+    async fn weights(&self, name: Name<'_>, parameters: usize) -> Result<PathBuf, CommandError> {
+        let snapshot = Snapshot::find(name, &self.cache, self.client.as_ref(), self.output).await?;
+        let other = || CommandError::Failed(format!("{name} is a larger model than the session's"));
+        if snapshot.size_of(&[CONFIG, INDEX]) > SETTINGS_BYTES {
+            return Err(other());
+        }
+        snapshot.fetch(&[CONFIG]).await?;
+        if huggingface::read_shape(&snapshot.folder())?.parameter_count() > parameters {
+            return Err(other());
+        }
+        // A tied head may be stored too, and nearly double a small model.
+        fetch_weights(&snapshot, 8 * parameters as u64 + SETTINGS_BYTES).await?;
+        snapshot.keep().map(|()| snapshot.folder())
     }
 
     /// Downloads the files that would be read of a dataset. Returns its path, and its name with the commit.
@@ -207,7 +247,26 @@ impl Connection {
     }
 }
 
+const CONFIG: &str = "config.json";
 const INDEX: &str = "model.safetensors.index.json";
+const ADAPTER: [&str; 2] = ["adapter_config.json", "adapter_model.safetensors"];
+/// The most that a model's configuration, index and headers take.
+const SETTINGS_BYTES: u64 = 8 << 20;
+
+/// Downloads a model's weights, unless they have more than `most` bytes.
+async fn fetch_weights(snapshot: &Snapshot<'_>, most: u64) -> Result<(), CommandError> {
+    let (has, mut weights) =
+        (|file: &str| snapshot.files().any(|name| name == file), vec!["model.safetensors".to_owned()]);
+    if !has(&weights[0]) && has(INDEX) {
+        snapshot.fetch(&[INDEX]).await?;
+        weights = huggingface::listed_weights(&snapshot.folder().join(INDEX))?.into_iter().collect();
+    }
+    let weights: Vec<&str> = weights.iter().map(String::as_str).collect();
+    match snapshot.size_of(&weights) > most {
+        true => Err(CommandError::Failed("its weights are larger than the session's model".into())),
+        false => snapshot.fetch(&weights).await,
+    }
+}
 
 fn is_weights(file: &str) -> bool {
     file.ends_with(".safetensors")

@@ -1,6 +1,6 @@
 //! The names of models and datasets on the Hub, as far as they can be told from local paths.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const DATASETS: &str = "hf://datasets/";
 
@@ -37,7 +37,27 @@ impl<'a> Name<'a> {
         Name::parse(from.to_str()?).filter(|name| name.path.is_empty() && !Path::new(name.owner).exists())
     }
 
-    /// The same unless it ends like a file's name, or `hf://datasets/OWNER/NAME[@REVISION][/PATH]`.
+    /// `OWNER/NAME@COMMIT`, as a manifest records it. Any other text gives `None`.
+    pub(crate) fn of_pinned(text: &'a str) -> Option<Name<'a>> {
+        let is_commit = |revision: &str| revision.bytes().all(|digit| digit.is_ascii_hexdigit());
+        Name::parse(text).filter(|name| name.path.is_empty() && is_commit(name.revision))
+    }
+
+    /// That text for a model's folder in the cache.
+    pub(crate) fn pinned_model(folder: &Path) -> Option<String> {
+        let parts: Vec<&str> =
+            folder.iter().rev().take(3).map(|part| part.to_str()).collect::<Option<_>>()?;
+        let [commit, "snapshots", repository] = parts[..] else { return None };
+        let (owner, repository) = repository.strip_prefix("models--")?.split_once("--")?;
+        Some(format!("{owner}/{repository}@{commit}")).filter(|text| Name::of_pinned(text).is_some())
+    }
+
+    /// The repository's folder in a cache.
+    pub(crate) fn folder_in(&self, cache: &Path) -> PathBuf {
+        cache.join(format!("{}--{}--{}", self.kind(), self.owner, self.repository))
+    }
+
+    /// The same as [`Name::of_model`] unless it ends like a file's name, or `hf://datasets/OWNER/NAME[@REVISION][/PATH]`.
     pub(crate) fn of_dataset(data: &'a Path) -> Option<Name<'a>> {
         let is_file = |name: &Name<'_>| {
             name.repository

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use reqwest::StatusCode;
 
-use super::client::{Client, Failure, RETRIES};
+use super::client::{Client, Failure};
 use super::listing::{Entry, Listing};
 use super::name::{Name, is_relative};
 use crate::error::CommandError;
@@ -30,7 +30,7 @@ impl<'a> Snapshot<'a> {
         client: Option<&'a Client>,
         output: Output,
     ) -> Result<Snapshot<'a>, CommandError> {
-        let root = cache.join(format!("{}--{}--{}", name.kind(), name.owner, name.repository));
+        let root = name.folder_in(cache);
         let known = Listing::cached(&root, name);
         let Some(hub) = client else {
             let reason =
@@ -44,7 +44,7 @@ impl<'a> Snapshot<'a> {
             });
         };
         let listing = match (
-            Listing::ask(hub, &root, name, if known.is_some() { 0 } else { RETRIES }).await,
+            Listing::ask(hub, &root, name, if known.is_some() { 0 } else { hub.retries() }).await,
             known,
         ) {
             (Ok(listing), _) => listing,
@@ -53,6 +53,9 @@ impl<'a> Snapshot<'a> {
                     "note: using the cached copy of {name}, because its check failed: {failure}"
                 ));
                 known
+            }
+            (Err(failure), None) if hub.is_for_joiner() => {
+                return Err(CommandError::Failed(format!("{name}: {failure}")));
             }
             (Err(Failure::Status(status, _)), None) if is_denied(status) => {
                 return Err(CommandError::Failed(format!(
@@ -82,6 +85,12 @@ impl<'a> Snapshot<'a> {
         self.listing.files.iter().map(|file| file.path.as_str()).filter(|file| is_relative(file))
     }
 
+    /// The listed bytes of these files.
+    pub(super) fn size_of(&self, files: &[&str]) -> u64 {
+        let listed = self.listing.files.iter().filter(|file| files.contains(&&*file.path));
+        listed.filter_map(|file| file.size).fold(0, u64::saturating_add)
+    }
+
     /// Downloads those of these files that the cache lacks, if the disk has room for all. An interrupted download continues.
     pub(super) async fn fetch(&self, files: &[&str]) -> Result<(), CommandError> {
         let (name, missing) = (self.name, self.missing(files)?);
@@ -97,11 +106,12 @@ impl<'a> Snapshot<'a> {
             self.download(client, file).await.map_err(|failure| {
                 let remedy = match failure {
                     Failure::Status(status, _) if is_denied(status) => {
-                        "If it is gated, accept its terms and set HF_TOKEN"
+                        ". If it is gated, accept its terms and set HF_TOKEN"
                     }
-                    _ => "The same command continues the download",
+                    _ if client.is_for_joiner() => "",
+                    _ => ". The same command continues the download",
                 };
-                CommandError::Failed(format!("cannot download {} of {name}: {failure}. {remedy}", file.path))
+                CommandError::Failed(format!("cannot download {} of {name}: {failure}{remedy}", file.path))
             })?;
         }
         Ok(())
@@ -182,7 +192,14 @@ impl<'a> Snapshot<'a> {
         [&path, &blob].into_iter().filter_map(|file| file.parent()).try_for_each(fs::create_dir_all)?;
         // Another process may be downloading the same file.
         let lock = File::create(self.root.join("driftless.lock"))?;
-        lock.lock()?;
+        while let Err(error) = lock.try_lock() {
+            match error {
+                fs::TryLockError::WouldBlock => {
+                    tokio::time::sleep(std::time::Duration::from_millis(200)).await
+                }
+                fs::TryLockError::Error(error) => return Err(error.into()),
+            }
+        }
         if path.exists() {
             return Ok(());
         }

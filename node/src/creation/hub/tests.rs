@@ -96,6 +96,7 @@ impl Mock {
             proxy: Some(format!("http://127.0.0.1:{}", self.port)),
             timeout,
             wait: Duration::ZERO,
+            traffic: None,
         };
         let output = Output::new(true);
         Connection {

@@ -1,9 +1,11 @@
 //! What a session starts from. Each source has the options that only it can use, and builds the manifest from them.
 
+mod adapter;
 mod default_model;
 pub(crate) mod manifest_file;
 pub(crate) mod model;
 mod new_tokens;
+mod other_data;
 pub(crate) mod parent;
 pub(crate) mod preset;
 pub(crate) mod pretrained;

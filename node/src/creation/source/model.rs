@@ -10,6 +10,7 @@ use super::pretrained::{Pretrained, Weights, add_copies};
 use super::texts::{self, TextOptions, Texts};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
+use crate::creation::hub::Name;
 use crate::creation::outlook::Outlook;
 use crate::creation::request::{Creator, Request};
 use crate::creation::{forecast, step_size, tuning};
@@ -70,10 +71,18 @@ pub(in crate::creation) fn pretrained(
     let mut weights = model.load(request, creator)?;
     let texts = texts::for_model(&mut weights, model, request, creator.scratch)?;
     let preset = weights.preset(texts.prepared.summary.has_conversations(), creator.output)?;
-    let Weights { tokenizer, parameters, files, .. } = weights;
+    let Weights { tokenizer, mut parameters, files, .. } = weights;
+    if let Some(adapter) = &model.adapter {
+        parameters = super::adapter::parameters(adapter, &preset.model, files.base.as_deref())?;
+    }
     let start =
         Start { preset, columns: &model.text.columns, tokenizer, parameters, files, prepared: Some(texts) };
-    draft(start, request, seed, creator)
+    let mut draft = draft(start, request, seed, creator)?;
+    let mut extensions = draft.manifest.extensions();
+    extensions.imported_adapters = model.adapter.is_some();
+    extensions.hub_model = Name::pinned_model(&model.folder).filter(|_| request.has_newest_rules());
+    draft.manifest.set_extensions(extensions);
+    Ok(draft)
 }
 
 fn draft(
@@ -149,7 +158,7 @@ fn draft(
         let mut extensions = draft.manifest.extensions();
         extensions.max_site_weight = Some(request.max_site_weight(samples));
         draft.manifest.set_extensions(extensions);
-        if request.epochs.is_some() {
+        if epochs.is_some() {
             let expected = tokens / u64::from(draft.manifest.model.context());
             crate::creation::epochs::pool(&mut draft.manifest, expected, request, output);
         }

@@ -40,6 +40,15 @@ impl NewTokens {
         })
     }
 
+    /// Adds tokens that are trained with any dataset.
+    pub(super) fn and(mut self, tokens: impl Iterator<Item = u32>) -> NewTokens {
+        for token in tokens {
+            self.added.push(token);
+            self.with_template.push(token);
+        }
+        self
+    }
+
     /// Adds the tokens that the dataset needs to what `model` trains.
     pub(super) fn train(&self, model: Model, has_conversations: bool, output: Output) -> Model {
         let tokens = if has_conversations { &self.with_template } else { &self.added };

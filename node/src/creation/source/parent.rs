@@ -5,16 +5,17 @@ use std::path::Path;
 use driftless_compute::DataError;
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Admission, Manifest, PlannedLink};
+use driftless_protocol::agreed::manifest::{Admission, Held, Manifest, PlannedLink};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::Line;
 use driftless_tables::preparation::{self, OtherSamples};
 
 use super::model::LASTING_RATE;
+use super::other_data;
 use super::texts::TextOptions;
 use crate::creation::request::{Created, Creator, Request, Voters};
-use crate::creation::successor::SuccessionError;
+use crate::creation::successor::Continuation;
 use crate::creation::{hub, successor};
 use crate::error::CommandError;
 use crate::states::earlier::{Earlier, state_at};
@@ -63,22 +64,23 @@ impl Parent {
         creator: Creator<'_>,
     ) -> Result<Created, CommandError> {
         let (Creator { signer, scratch, output, .. }, mut data) = (creator, request.data.clone());
+        let mut has_other_data = false;
         if self.manifest.model.is_of_texts() {
             // The files get the form in which the parent stores its own.
-            let (files, notes) = match preparation::for_session(
+            match preparation::for_session(
                 &self.manifest,
                 &self.folder.blobs(),
                 &data,
                 &self.text.columns,
                 scratch,
             ) {
-                Err(DataError::Other(error)) if error.is::<OtherSamples>() => {
-                    return Err(SuccessionError::OtherData(self.manifest.id()).into());
+                Err(DataError::Other(error)) if error.is::<OtherSamples>() => has_other_data = true,
+                prepared => {
+                    let notes;
+                    (data, notes) = prepared?;
+                    notes.iter().for_each(|line| output.note(line));
                 }
-                prepared => prepared?,
-            };
-            notes.iter().for_each(|line| output.note(line));
-            data = files;
+            }
         }
         let mut options = successor::SuccessionOptions {
             name: request.name.clone(),
@@ -116,28 +118,39 @@ impl Parent {
         if let Some(up) = request.peers.peer_up.and_then(Rate::limit) {
             inherited.slowest_link = inherited.slowest_link.min(up.div_ceil(2));
         }
+        let mut epochs = request.epochs;
+        if has_other_data {
+            let usual;
+            (options.data, usual) =
+                other_data::replace(&mut inherited, &parent, &self.text.columns, request, creator)?;
+            epochs = epochs.or(Some(usual).filter(|_| request.overrides.budget_tokens.is_none()));
+        }
+        if let Some(epochs) = epochs {
+            let end = add_epochs(&mut inherited, parent.state.control.counted_tokens, epochs, output)?;
+            options.stop_at = options.stop_at.or(Some(end).filter(|_| !request.is_forever));
+        }
         // An end that nobody asked for follows the schedule.
         let is_default = self.folder.stays_online()
             && inherited.stop_at.is_some()
             && parent.state.control.changed_end().is_none();
         inherited.stop_at.take_if(|_| is_default || request.is_forever);
         let schedule = request.overrides.budget_tokens.unwrap_or(inherited.training.budget_tokens);
-        let has_default_end =
-            is_default && request.ends_by_default() && schedule > parent.state.control.counted_tokens;
+        let has_default_end = is_default
+            && epochs.is_none()
+            && request.ends_by_default()
+            && schedule > parent.state.control.counted_tokens;
         options.stop_at = options.stop_at.or(has_default_end.then_some(schedule));
         let outlasts_schedule = options.stop_at.or(inherited.stop_at).is_none_or(|end| end > schedule);
         let final_share = &mut inherited.training.final_share;
         if request.is_forever || (outlasts_schedule && *final_share == 0.0) {
             *final_share = final_share.max(LASTING_RATE);
         }
-        let session = successor::create_under(
-            &parent,
-            &inherited,
-            &options,
-            request.rules,
-            request.has_recovery(),
-            signer,
-        )?;
+        let terms = Continuation {
+            rules: request.rules,
+            has_recovery: request.has_recovery(),
+            starts_epoch: has_other_data,
+        };
+        let session = successor::create_under(&parent, &inherited, &options, terms, signer)?;
         warn_of_budget(session.manifest.manifest(), output);
         Ok(Created {
             session,
@@ -162,6 +175,32 @@ impl Parent {
             }
         }
     }
+}
+
+/// Makes the schedule end after this many further `epochs`, and returns the tokens at that end.
+fn add_epochs(
+    inherited: &mut Manifest,
+    counted: u64,
+    epochs: u32,
+    output: Output,
+) -> Result<u64, CommandError> {
+    let samples = match inherited.data.held() {
+        Held::ByAll { samples_per_epoch, .. } => samples_per_epoch,
+        Held::ByEach { .. } => inherited.extensions().epoch_samples.ok_or_else(|| {
+            CommandError::Usage(format!(
+                "--epochs cannot be used here: {} has not recorded how much data its sites have. Give the total tokens with \
+                 --stop-at; {counted} are counted",
+                inherited.name
+            ))
+        })?,
+    };
+    let added = samples.saturating_mul(inherited.model.context().into()).saturating_mul(epochs.into());
+    let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
+    output.note(&format!(
+        "note: the schedule goes on for {added} tokens ({passes}) after the {counted} that are counted"
+    ));
+    inherited.training.budget_tokens = counted.saturating_add(added);
+    Ok(inherited.training.budget_tokens)
 }
 
 /// The parent's planned link, with the bandwidths that were given for the `peers`. An unlimited uplink needs none.

@@ -2,15 +2,16 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use driftless_compute::huggingface::{self, Companions, Imported, MappedModel, Quantization};
+use driftless_compute::huggingface::{self, Companions, Imported, MappedModel, PeftAdapter, Quantization};
 use driftless_compute::{Shape, Tokenizer};
 use driftless_protocol::agreed::manifest::{Manifest, Preset};
 use driftless_protocol::planner;
 
 use super::new_tokens::NewTokens;
-use super::pytorch;
 use super::texts::TextOptions;
+use super::{adapter, pytorch};
 use crate::creation::config::{self, TermsError};
 use crate::creation::fine_tuning::{FineTuning, check_loadable};
 use crate::creation::hub::{Files, Hub};
@@ -34,6 +35,8 @@ pub(crate) struct Pretrained {
     pub lora: Option<u16>,
     pub quantization: Option<Quantization>,
     pub text: TextOptions,
+    /// The adapter to continue, once it is fetched. `folder` is its base model then.
+    pub adapter: Option<Arc<PeftAdapter>>,
 }
 
 /// A loaded model, and the files that joining peers need for it.
@@ -56,10 +59,14 @@ impl Pretrained {
         hub: &Hub,
         request: Option<&Request>,
     ) -> Result<Pretrained, CommandError> {
-        let folder = hub.model(&self.folder, Files::Settings).await?;
-        huggingface::read_shape(&folder).map_err(|error| pytorch::instead(error, self, request))?;
-        let folder = if files == Files::All { hub.model(&self.folder, files).await? } else { folder };
-        Ok(Pretrained { folder, ..self.clone() })
+        let (mut model, mut folder) = (self.clone(), hub.model(&self.folder, Files::Settings).await?);
+        if adapter::is_alone_in(&folder) {
+            model = adapter::with_base(model, &folder)?;
+            folder = hub.model(&model.folder, Files::Settings).await?;
+        }
+        huggingface::read_shape(&folder).map_err(|error| pytorch::instead(error, &model, request))?;
+        let folder = if files == Files::All { hub.model(&model.folder, files).await? } else { folder };
+        Ok(Pretrained { folder, ..model })
     }
 
     /// What is trained, as far as the model's configuration tells.
@@ -110,7 +117,8 @@ impl Pretrained {
                 let found = tokenizer
                     .as_deref()
                     .map(|tokenizer| NewTokens::of(&saved, added, tokenizer, companions.as_deref()));
-                (*saved.shape(), None, found.transpose()?.unwrap_or_default())
+                let adapted = self.adapter.iter().flat_map(|adapter| adapter.tokens());
+                (*saved.shape(), None, found.transpose()?.unwrap_or_default().and(adapted))
             }
             None => {
                 let whole =

@@ -99,8 +99,8 @@ impl Scope {
                 "to a new session without --manifest and --rules, or to a new table with --private",
             ),
             Scope::Epochs => (
-                is_new && (is_text || !matches!(source, Untrained(_))),
-                "to a new session on text or on a table with a schema (--stop-at sets the length of others)",
+                has_flags && (is_text || !matches!(source, Untrained(_))),
+                "without --manifest, to a session on text or on a table with a schema (--stop-at sets the length of others)",
             ),
             Scope::Forever => (
                 matches!(source, Untrained(_) | Pretrained(_) | Parent(_)),

@@ -4,10 +4,13 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::{DataError, LanguageShape};
 use driftless_protocol::agreed::manifest::HeldOut;
+use driftless_protocol::planner;
+use driftless_runtime::engine::total_memory;
 use driftless_tables::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights};
 use crate::creation::config::{self, SessionConfig, TermsError};
+use crate::creation::fine_tuning::FineTuning;
 use crate::creation::request::{Creator, Request};
 use crate::creation::validation::{self, Validation};
 use crate::error::CommandError;
@@ -26,7 +29,7 @@ pub(super) struct Texts {
     pub held_out: Option<HeldOut>,
 }
 
-fn prepare(
+pub(super) fn prepare(
     request: &Request,
     columns: &[String],
     reads: Reads<'_>,
@@ -54,9 +57,23 @@ pub(super) fn for_model(
     let texts = prepare(request, &model.text.columns, reads, scratch)?;
     if let (None, Some(language)) = (model.context, weights.shape.language()) {
         let window = texts.prepared.summary.context(language.window, request.sites.are_private);
+        let tuned = FineTuning { shape: language, quantization: model.quantization };
+        let window = if request.sites.are_private { for_all_sites(tuned, window, request) } else { window };
         weights.shape = LanguageShape { window, ..language }.into();
     }
     Ok(texts)
+}
+
+/// The context length of a private session, whose other sites may have longer samples than the `least` that this one needs. It is
+/// the model's, unless that would take more than half of this machine's memory.
+fn for_all_sites(tuned: FineTuning, least: usize, request: &Request) -> usize {
+    let fits = |window: &usize| {
+        let needed = |draft| planner::memory(&draft, request.peers.count(), 1).total();
+        let draft = tuned.with_window(*window).draft(request.overrides);
+        draft.is_ok_and(|draft| total_memory().is_none_or(|total| needed(draft) <= total / 2))
+    };
+    let halved = std::iter::successors(Some(tuned.shape.window), |window| Some(window / 2));
+    halved.take_while(|window| *window > least).find(fits).unwrap_or(least)
 }
 
 /// The files to store, and what is held out of them. They are prepared here unless that was done for a pretrained model.

@@ -85,8 +85,8 @@ pub enum SuccessionError {
     OtherModel(Hash),
     /// A different dataset was given.
     #[error(
-        "session {} trains on a different dataset; omit --data to continue with its dataset. To change the \
-         dataset, run `driftless export` and pass the exported folder to `new --from` with --data",
+        "session {} trains on a different dataset; omit --data to continue with its dataset. Only `new --from` \
+         can change the dataset, and only of a language model's session with rules 6 or later",
         .0.short()
     )]
     OtherData(Hash),
@@ -95,8 +95,8 @@ pub enum SuccessionError {
     OtherTokenizer(Hash),
     /// The parent has reached its token limit.
     #[error(
-        "session {} has reached its limit of {stop_at} tokens ({tokens} counted); use --stop-at to set a \
-         higher total for the new session",
+        "session {} has reached its limit of {stop_at} tokens ({tokens} counted); give the new session \
+         more with --epochs, or a higher total with --stop-at",
         .session.short()
     )]
     Over {
@@ -152,7 +152,13 @@ pub fn create(
     options: &SuccessionOptions,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
-    create_under(parent, &as_changed(parent)?, options, None, true, creator)
+    create_under(
+        parent,
+        &as_changed(parent)?,
+        options,
+        Continuation { has_recovery: true, ..Default::default() },
+        creator,
+    )
 }
 
 /// The parent's manifest with its owner's changes, and without an owner.
@@ -194,13 +200,22 @@ pub(crate) fn inherit_credit(parent: &SessionFolder, own: &SessionFolder) -> Res
     Ok(store::credit::write(own, credit)?)
 }
 
-/// [`create`] with the `inherited` settings, under the requested `rules`, or else under the newest that can read the parent's dataset.
+/// The choices of `new` beside the [`SuccessionOptions`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Continuation {
+    /// Without them, the newest that can read the parent's dataset apply.
+    pub rules: Option<u32>,
+    pub has_recovery: bool,
+    /// Whether the position moves on to the start of an epoch, so that one epoch covers all of a new dataset.
+    pub starts_epoch: bool,
+}
+
+/// [`create`] with the `inherited` settings and dataset.
 pub(crate) fn create_under(
     parent: &Offline,
     inherited: &Manifest,
     options: &SuccessionOptions,
-    rules: Option<u32>,
-    has_recovery: bool,
+    Continuation { rules, has_recovery, starts_epoch }: Continuation,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
     let session = parent.charter.session;
@@ -212,8 +227,11 @@ pub(crate) fn create_under(
         let reason = "cannot switch FedHyper on or off when continuing from another session";
         return Err(TermsError::Unused { option: "--aggregation", reason }.into());
     }
-    let files = files_of(parent, options)?;
-    let origin = Parent::of(session, &parent.state, random_seed()?);
+    let files = files_of(parent, inherited, options)?;
+    let mut origin = Parent::of(session, &parent.state, random_seed()?);
+    if let (Held::ByAll { samples_per_epoch, .. }, true) = (inherited.data.held(), starts_epoch) {
+        origin.position = origin.position.next_multiple_of(samples_per_epoch.max(1));
+    }
     let Preset { method, training, .. } = options.overrides.apply(Preset {
         model: inherited.model,
         method: inherited.method.clone(),
@@ -248,7 +266,7 @@ pub(crate) fn create_under(
         .take_if(|_| manifest.method != inherited.method || manifest.combine != inherited.combine);
     extensions.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
     // The parent has begun already.
-    extensions.min_members = 0;
+    (extensions.min_members, extensions.imported_adapters) = (0, false);
     let had_invited_readers = std::mem::take(&mut extensions.invited_readers);
     manifest.set_extensions(extensions);
     let mut under_new_rules = Manifest { rules: rules.unwrap_or(EXTENSIBLE_RULES), ..manifest.clone() };
@@ -282,9 +300,12 @@ fn stop_at(
 }
 
 /// The parent's files, from its folder or from the given paths.
-fn files_of(parent: &Offline, options: &SuccessionOptions) -> Result<SessionFiles, SuccessionError> {
+fn files_of(
+    parent: &Offline,
+    inherited: &Manifest,
+    options: &SuccessionOptions,
+) -> Result<SessionFiles, SuccessionError> {
     let session = parent.charter.session;
-    let inherited = &parent.charter.manifest;
     let data = match inherited.data.held() {
         _ if options.data.is_empty() => parent.texts()?,
         Held::ByAll { files, .. } if are(files, &options.data)? => options.data.clone(),

@@ -99,8 +99,14 @@ fn the_configuration_is_inherited_unless_overridden() {
     assert_eq!((&manifest.training, &manifest.data), (&before.training, &before.data));
     assert_eq!((manifest.seed, manifest.stop_at), (before.seed, None));
     let parent = parent_of(&run).unwrap();
-    let older =
-        create_under(&parent, &as_changed(&parent).unwrap(), &options(), Some(6), true, &creator()).unwrap();
+    let older = create_under(
+        &parent,
+        &as_changed(&parent).unwrap(),
+        &options(),
+        Continuation { rules: Some(6), has_recovery: true, starts_epoch: false },
+        &creator(),
+    )
+    .unwrap();
     assert_eq!((before.rules, manifest.rules, older.manifest.manifest().rules), (4, 7, 6));
     let overrides = Overrides { period: Some(3), budget_tokens: Some(1000), ..Overrides::default() };
     let stop_at = Some(1 << 20);
@@ -130,11 +136,17 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
     before.set_extensions(serde_json::from_value(inherited.clone()).unwrap());
     let same_access =
         SuccessionOptions { committee: before.committee.clone(), admission: before.admission, ..options() };
-    let after = create_under(&parent, &before, &same_access, None, true, &creator())
-        .unwrap()
-        .manifest
-        .manifest()
-        .clone();
+    let after = create_under(
+        &parent,
+        &before,
+        &same_access,
+        Continuation { has_recovery: true, ..Default::default() },
+        &creator(),
+    )
+    .unwrap()
+    .manifest
+    .manifest()
+    .clone();
     let Manifest { name, genesis, origin, .. } = before.clone();
     assert_eq!(Manifest { name, genesis, origin, ..after.clone() }, before);
 
@@ -153,6 +165,8 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "copied_files",
         "validation",
         "bounded_gradients",
+        "hub_model",
+        "imported_adapters",
         "drift_correction",
         "best_metric",
         "maximize",

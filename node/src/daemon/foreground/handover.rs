@@ -11,6 +11,7 @@ use crate::daemon::download::{download, inspect};
 use crate::daemon::local_socket::{Handover, Request, Verb};
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
+use crate::terminal::output::Output;
 use crate::terminal::report::short;
 use driftless_runtime::offline;
 use driftless_runtime::session::node::{Node, Reading};
@@ -36,7 +37,7 @@ impl Foreground {
             return request
                 .answer(Err("this session is being downloaded already; `driftless status` shows it".into()));
         }
-        let (node, errand) = (self.node.clone(), self.errands.clone());
+        let (node, errand, output) = (self.node.clone(), self.errands.clone(), self.output);
         let (progress, updates) =
             watch::channel(Opening::new(session, &short(session), "asking the invitation's peers for it"));
         self.downloads.push(updates);
@@ -44,7 +45,7 @@ impl Foreground {
             let answer = match request.question.command {
                 Verb::Inspect => inspect(&node, &invitation).await.map(|inspection| json!(inspection)),
                 _ => tokio::select! {
-                    answer = fetch(&node, &invitation, &handover, &progress) => answer,
+                    answer = fetch(&node, &invitation, &handover, &progress, output) => answer,
                     () = request.abandoned() => return,
                 },
             };
@@ -88,11 +89,22 @@ async fn fetch(
     invitation: &Invitation,
     handover: &Handover,
     progress: &watch::Sender<Opening>,
+    output: Output,
 ) -> Result<Value, CommandError> {
     let (config, _) = settings_of(handover)?.resolve(node.folder().path().to_owned())?;
     let notes = Mutex::new(Vec::new());
     let note = |line: &str| notes.lock().unwrap_or_else(PoisonError::into_inner).push(line.to_owned());
     let reading = Reading { columns: &handover.columns, note: &note };
-    download(node, invitation, handover.data.clone(), reading, config.caps, progress).await?;
+    let hub = settings_of(handover)?.hub(Some(node.folder().path().to_owned()), output);
+    download(
+        node,
+        invitation,
+        handover.data.clone(),
+        reading,
+        config.caps,
+        (&handover.model, &hub),
+        progress,
+    )
+    .await?;
     Ok(json!({ "notes": *notes.lock().unwrap_or_else(PoisonError::into_inner) }))
 }

@@ -69,6 +69,7 @@ pub(super) struct Hosted {
     pub tensorboard: Option<EventFile>,
     /// Whether it stays online after its end.
     pub stays_online: bool,
+    pub awaiting: super::awaiting::Awaiting,
 }
 
 pub(super) struct Running {
@@ -116,6 +117,7 @@ impl Hosted {
             trend: TREND.read(folder),
             tensorboard: None,
             stays_online: false,
+            awaiting: Default::default(),
         }
     }
 

@@ -11,6 +11,7 @@
 //! | `overview`, `recording` | the status as JSON, and the stored summary |
 
 mod asked;
+mod awaiting;
 mod changing;
 mod display;
 mod forecast;
@@ -254,6 +255,7 @@ impl Foreground {
                     self.steer().await;
                     self.serve_deferred().await;
                     self.report_reach();
+                    self.report_awaited();
                     self.draw();
                 }
                 () = self.signals.next() => {

@@ -129,6 +129,8 @@ pub(crate) struct Handover {
     /// The command's settings, as TOML.
     pub settings: String,
     pub uses_script: bool,
+    #[serde(default)]
+    pub model: super::model_sources::ModelSources,
 }
 
 impl Question {

@@ -1,8 +1,11 @@
 //! The commands that use a session's model, ready to paste.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use driftless_compute::huggingface::{ChatTemplate, Companions};
+use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::terminal::hints::{dir_flag, quoted};
@@ -39,7 +42,8 @@ pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> 
         vec![export]
     } else if manifest.model.is_of_texts() {
         let verb = if has_chat_template(&folder, manifest) { "chat" } else { "sample" };
-        vec![Some(format!("{verb} {session}")), export]
+        let dtype = if is_bfloat16(&folder, manifest) { " --dtype bf16" } else { "" };
+        vec![Some(format!("{verb} {session}")), export.map(|export| export + dtype)]
     } else if manifest.data.schema().is_some() {
         let table = own_table.map_or("FILE".into(), |file| quoted(file.display()));
         vec![eval, Some(format!("predict {session} {table} --out {session}-predictions.csv")), export]
@@ -47,6 +51,27 @@ pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> 
         vec![eval]
     };
     commands.into_iter().flatten().map(|command| format!("driftless {command}{}", dir_flag())).collect()
+}
+
+/// Whether the pretrained model came in bfloat16, as far as the start of its first file tells.
+fn is_bfloat16(folder: &SessionFolder, manifest: &Manifest) -> bool {
+    let start = |root: &Hash| {
+        let mut bytes = Vec::new();
+        File::open(folder.blobs().join(root.to_string()))
+            .and_then(|file| file.take(1 << 16).read_to_end(&mut bytes))
+            .ok()?;
+        Some(bytes)
+    };
+    match (manifest.origin.base(), manifest.model.language()) {
+        (Some(base), Some(model)) if base.length < 3 * model.family.parameters() => {
+            start(&base.root).is_some_and(|header| header.windows(6).any(|word| word == b"\"BF16\""))
+        }
+        (None, _) => {
+            let page = manifest.origin.pages().first().and_then(start);
+            page.is_some_and(|values| values.chunks(4).all(|value| value.starts_with(&[0, 0])))
+        }
+        _ => false,
+    }
 }
 
 fn has_chat_template(folder: &SessionFolder, manifest: &Manifest) -> bool {

@@ -277,8 +277,16 @@ impl Manifest {
         let which = "set when LoRA adapters are trained, and omitted otherwise";
         need(is_adapted == has_base, "origin.model.base", has_base, which)?;
         let pages = self.origin.pages().len();
+        let is_imported = self.extensions().imported_adapters;
+        let has_pages = is_adapted && self.origin.parent().is_none();
+        need(
+            !is_imported || has_pages,
+            "extensions.imported_adapters",
+            true,
+            "omitted without LoRA, and in a successor",
+        )?;
         match self.origin.parent() {
-            None if self.origin.is_seed() || is_adapted => {
+            None if self.origin.is_seed() || (is_adapted && !is_imported) => {
                 need(pages == 0, "origin.model.pages", pages, "empty when LoRA adapters are trained")
             }
             None => need(

@@ -106,6 +106,10 @@ pub struct Extensions {
     pub validation: Option<HeldOut>,
     /// With `drift_correction`, a gradient counts with at most a few times the length of the others. See `method/drift.rs`.
     pub bounded_gradients: bool,
+    /// Where on the Hugging Face Hub the pretrained model is from, as `OWNER/NAME@COMMIT`. Only its hash decides what peers accept.
+    pub hub_model: Option<String>,
+    /// With LoRA, the adapters start from the origin's pages, not from the seed.
+    pub imported_adapters: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -194,6 +198,8 @@ impl Extensible for Extensions {
             copied_files,
             validation,
             bounded_gradients,
+            hub_model,
+            imported_adapters,
             #[cfg(test)]
             example,
         } = self;
@@ -236,6 +242,8 @@ impl Extensible for Extensions {
             Field { name: "copied_files", since: Version(0, 4, 0), value: copied_files },
             Field { name: "validation", since: Version(0, 5, 0), value: validation },
             Field { name: "bounded_gradients", since: Version(0, 5, 0), value: bounded_gradients },
+            Field { name: "hub_model", since: Version(0, 5, 0), value: hub_model },
+            Field { name: "imported_adapters", since: Version(0, 5, 0), value: imported_adapters },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -370,6 +378,14 @@ impl Manifest {
         } = self.extensions();
         planned_link.map_or(Ok(()), PlannedLink::check)?;
         self.extensions().validation.map_or(Ok(()), HeldOut::check)?;
+        let name = self.extensions().hub_model.unwrap_or_default();
+        let is_name = name.len() <= 256 && name.bytes().all(|sign| sign.is_ascii_graphic());
+        need(
+            is_name,
+            "extensions.hub_model",
+            format!("{name:?}"),
+            "at most 256 ASCII characters, without spaces",
+        )?;
         if let Some(seats) = seats {
             let is_elected = matches!(self.committee, Committee::Elected { .. });
             let fits = is_elected && (FEWEST..=MAX_SEATS).contains(&seats.into());

@@ -1,6 +1,7 @@
 //! What a peer tells the voters so that they wait for it, or do not, and how long it stays.
 
 use crate::agreed::membership::Noise;
+use crate::basics::identity::PeerKey;
 use crate::basics::rate::Rate;
 use crate::basics::time::Time;
 use crate::session::Session;
@@ -11,6 +12,12 @@ impl Session {
     /// Keeps the session running after its last block, for peers that were offline then, until a command ends it.
     pub fn keep_serving(&mut self) {
         self.participation.keeps_serving = true;
+    }
+
+    /// After the last block: the members and connected peers that are not known to have it.
+    #[doc(hidden)]
+    pub fn peers_without_result(&self) -> Vec<PeerKey> {
+        self.participation.without_result(&self.cx).into_iter().collect()
     }
 
     /// Tells the other members that this site adds noise. Call it before the first input.

@@ -23,8 +23,14 @@ impl Session {
             ExtendedInput::Message(from, ExtendedMessage::TooSlow(peer)) => {
                 self.collect.slow_links.received(&mut self.cx, from, peer)
             }
-            // The driver pools these.
-            ExtendedInput::Message(_, ExtendedMessage::Metrics(..)) => {}
+            // The driver handles these.
+            ExtendedInput::Message(
+                _,
+                ExtendedMessage::Metrics(..)
+                | ExtendedMessage::Downloading(_)
+                | ExtendedMessage::Downloaders(_),
+            ) => {}
+            ExtendedInput::HasDownloaders(has_any) => self.participation.set_downloaders(now, has_any),
             ExtendedInput::Finished(slot, done) => self.remainder_done(now, slot, done),
             ExtendedInput::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
         }

@@ -18,8 +18,8 @@ use crate::session::readiness::Readiness;
 /// How long a completed session serves peers that have not acknowledged the last block. They may need
 /// several requests, and hear of the head only every ten seconds.
 const SERVE: Span = Span::seconds(20);
-/// How long it serves reachable peers that are still making progress, however slowly. Once all peers
-/// have exited, they could not get the last block.
+/// How long it serves reachable peers that are still making progress, however slowly, unless the state's download takes
+/// longer. Once all peers have exited, they could not get the last block.
 const SERVE_MOST: Span = Span::seconds(600);
 /// How long a completed session waits for the other sites' validation metrics after one more of them has
 /// the last block.
@@ -66,7 +66,7 @@ impl Participation {
 
     /// Completes the slot in flight, then leaves.
     pub fn finish(&mut self, training: &mut Training) {
-        self.keeps_serving = false;
+        (self.keeps_serving, self.has_downloaders) = (false, false);
         if self.ending.is_none() {
             training.finish();
             self.ending = Some(Ending::Finish);
@@ -75,7 +75,7 @@ impl Participation {
 
     /// Asks to leave now.
     pub fn leave(&mut self, now: Time, cx: &Context, training: &mut Training) {
-        self.keeps_serving = false;
+        (self.keeps_serving, self.has_downloaders) = (false, false);
         if !cx.is_complete() {
             training.set_paused(true, &cx.state);
             self.ending = Some(Ending::Leave { since: now, again: now });
@@ -93,6 +93,7 @@ impl Participation {
     pub fn check_completion(&mut self, now: Time, cx: &mut Context, orders: &mut Orders, catch_up: &CatchUp) {
         // A stop must not turn into serving without an end.
         self.keeps_serving &= !self.is_stopping();
+        self.has_downloaders &= !self.is_stopping();
         if !cx.is_complete() || matches!(self.ending, Some(Ending::Complete(_) | Ending::Over)) {
             return;
         }
@@ -119,6 +120,22 @@ impl Participation {
         }
     }
 
+    /// The last downloader gets as much time for the result as a peer that was there at the end.
+    pub fn set_downloaders(&mut self, now: Time, has_any: bool) {
+        self.has_downloaders = has_any;
+        if let Some(Ending::Complete(complete)) = &mut self.ending {
+            (complete.since, complete.nearer) = (now, now);
+        }
+    }
+
+    /// The members and connected peers that have not acknowledged the last block.
+    pub fn without_result(&self, cx: &Context) -> BTreeSet<PeerKey> {
+        let Some(Ending::Complete(complete)) = &self.ending else { return BTreeSet::new() };
+        let members = cx.state.control.members.iter().map(|member| member.key);
+        let all = members.chain(cx.connected.iter().copied());
+        all.filter(|key| *key != cx.me && !complete.acknowledged.contains(key)).collect()
+    }
+
     pub fn ending_timeout(&self, cx: &Context, done_at: Time) -> Option<Time> {
         match &self.ending {
             Some(Ending::Complete(complete)) => {
@@ -143,7 +160,7 @@ impl Participation {
     ) -> bool {
         match &self.ending {
             None | Some(Ending::Over) => {}
-            Some(Ending::Complete(_)) if self.keeps_serving => {}
+            Some(Ending::Complete(_)) if self.keeps_serving || self.has_downloaders => {}
             Some(Ending::Complete(complete)) => {
                 let done = contribute.orders.evaluated && contribute.orders.saved;
                 let heard = now >= complete.grown + METRICS_WAIT || contribute.metrics.has_heard_metrics(cx);
@@ -170,7 +187,7 @@ impl Participation {
                 // While the chain is replayed there is nothing to save that is not on disk.
                 let saved = contribute.orders.saved || readiness.replaying;
                 if saved && !contribute.orders.is_working() {
-                    let served = self.keeps_serving && cx.is_complete();
+                    let served = (self.keeps_serving || self.has_downloaders) && cx.is_complete();
                     self.finish_with(cx, if served { Outcome::Complete } else { Outcome::Stopped });
                 }
             }
@@ -188,7 +205,7 @@ impl Participation {
 fn serves_until(cx: &Context, complete: &Complete) -> [Time; 2] {
     let timeout = cx.longest_download(cx.state.pages()).max(SERVE);
     let all = complete.since + SERVE;
-    [all, (complete.nearer + timeout).min(complete.since + SERVE_MOST).max(all)]
+    [all, (complete.nearer + timeout).min(complete.since + SERVE_MOST.max(timeout)).max(all)]
 }
 
 /// Whether all peers that can be expected to get the last block have it.

@@ -38,6 +38,8 @@ pub(super) struct Participation {
     pub ending: Option<Ending>,
     /// Whether a complete session runs on until a command ends it.
     pub keeps_serving: bool,
+    /// Whether it runs on for a joiner that is still getting the session's files.
+    has_downloaders: bool,
     /// While this peer does not train: the height at which it last told the voters so.
     pub paused_at: Option<Height>,
     /// How long this peer's pushes take.

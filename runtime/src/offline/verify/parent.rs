@@ -6,7 +6,7 @@
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::Parent;
+use driftless_protocol::agreed::manifest::{Held, Parent};
 
 use super::{Followed, Problem, Verified, charter_of, follow};
 use crate::offline::OfflineError;
@@ -33,7 +33,11 @@ pub(super) fn check(
     let Some(parent) = charter.manifest.origin.parent() else { return Ok(()) };
     let Parent { session, height, digest, .. } = *parent;
     let beside = folder.beside(session);
-    let found = if beside.exists() { look_up(&beside, parent)? } else { None };
+    let epoch = match charter.manifest.data.held() {
+        Held::ByAll { samples_per_epoch, .. } => samples_per_epoch.max(1),
+        Held::ByEach { .. } => 1,
+    };
+    let found = if beside.exists() { look_up(&beside, parent, epoch)? } else { None };
     if let Some(Err(reason)) = &found {
         let reason = format!("it was created from session {session}, but in that session {reason}");
         verified.problem(Problem::at(&folder.manifest_path(), reason).of_height(height));
@@ -44,7 +48,11 @@ pub(super) fn check(
 }
 
 /// Checks against the parent's chain; `None` if that height is missing or damaged.
-fn look_up(beside: &SessionFolder, parent: &Parent) -> Result<Option<Result<(), String>>, OfflineError> {
+fn look_up(
+    beside: &SessionFolder,
+    parent: &Parent,
+    epoch: u64,
+) -> Result<Option<Result<(), String>>, OfflineError> {
     let Ok(charter) = charter_of(beside) else { return Ok(None) };
     if charter.session != parent.session {
         return Ok(None);
@@ -53,23 +61,28 @@ fn look_up(beside: &SessionFolder, parent: &Parent) -> Result<Option<Result<(), 
     let mut found = None;
     follow(beside, &charter, &mut problems, &mut |followed| {
         if followed.read.block.block.height == parent.height {
-            found = compare(followed, parent);
+            found = compare(followed, parent, epoch);
         }
     })?;
     let damaged = problems.iter().any(|problem| problem.height.is_none_or(|height| height <= parent.height));
     Ok(found.filter(|_| !damaged))
 }
 
-/// `None` if the digest matches but the rest cannot be checked without earlier blocks.
-fn compare(followed: &Followed, parent: &Parent) -> Option<Result<(), String>> {
+/// `None` if the digest matches but the rest cannot be checked without earlier blocks. A session with another dataset begins with
+/// its next `epoch`.
+fn compare(followed: &Followed, parent: &Parent, epoch: u64) -> Option<Result<(), String>> {
     let certified = followed.read.block.block.digest;
     if certified != parent.digest {
         return Some(Err(format!("digest {certified} was certified at that height")));
     }
     let control = &followed.plan.as_ref()?.control;
     let (position, tokens) = (control.pool.next, control.counted_tokens);
-    Some(match (position, tokens) == (parent.position, parent.tokens) {
-        true => Ok(()),
-        false => Err(format!("{tokens} tokens were counted and the dataset position was {position}")),
-    })
+    Some(
+        match tokens == parent.tokens
+            && [position, position.next_multiple_of(epoch)].contains(&parent.position)
+        {
+            true => Ok(()),
+            false => Err(format!("{tokens} tokens were counted and the dataset position was {position}")),
+        },
+    )
 }

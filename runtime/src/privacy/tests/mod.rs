@@ -208,13 +208,13 @@ fn without_a_budget_updates_are_logged_and_a_torn_line_is_dropped() {
 #[test]
 fn the_required_rows_also_hold_for_a_dataset_without_records() {
     let (_data, folder) = ward(None);
-    Requirements { rows_per_update: Some(5), ..Requirements::default() }.write(&folder).unwrap();
+    Requirements { rows_per_update: Some(15), ..Requirements::default() }.write(&folder).unwrap();
     let leaves = |rows| {
         let site = open(&folder).unwrap();
         site.set_training_rows(rows);
         encode(site, &charter(MethodName::FedAvg)).is_ok()
     };
-    assert_eq!([4, 5].map(leaves), [false, true]);
+    assert_eq!([14, 15].map(leaves), [false, true]);
 }
 
 #[test]

@@ -23,7 +23,8 @@ fn signed<T: bincode::Encode + Clone>(content: &T) -> Signed<T> {
 /// Asserts that the `entry` is read back as `expected`, which has a key for every field that the `statement` has.
 fn assert_logged(statement: &impl Debug, entry: Option<Logged>, expected: &Value) {
     let (_data, folder) = ward(None);
-    open(&folder).unwrap().log(entry.unwrap()).unwrap();
+    let site = Site::open(&folder, &charter(MethodName::FedCompass), CREATOR, &Recovered::default());
+    site.unwrap().log(entry.unwrap()).unwrap();
     assert_eq!(&json!(logged(&folder)[1]), expected);
     for field in format!("{statement:?}").split(' ').filter_map(|word| word.strip_suffix(':')) {
         let key = match field {
@@ -107,6 +108,8 @@ fn only_one_extended_message_is_about_the_data_of_a_site() {
         ExtendedMessage::Skip(Slot { stream: 0, ordinal: 0 }),
         ExtendedMessage::Changes(Vec::new()),
         ExtendedMessage::TooSlow(Default::default()),
+        ExtendedMessage::Downloading(Default::default()),
+        ExtendedMessage::Downloaders(Vec::new()),
     ];
     assert_eq!(all, harmless, "a message that depends on a site's data needs an entry in its audit log");
 }

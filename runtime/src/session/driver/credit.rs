@@ -36,6 +36,8 @@ pub struct Roster {
     pub is_restored: bool,
     /// This peer's changes that wait for a block.
     pub pending: Vec<Change>,
+    /// After the last block: the peers that lack it, each with whether it is still downloading the session's files.
+    pub awaited: BTreeMap<PeerKey, bool>,
 }
 
 impl Roster {
@@ -172,6 +174,7 @@ impl Driver {
             head,
             is_restored: self.session.state().control.height == self.session.chain_end(),
             pending: self.pending_changes(),
+            awaited: self.awaited(),
         });
     }
 }

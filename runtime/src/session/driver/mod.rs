@@ -9,6 +9,7 @@ mod audited;
 mod clipped;
 mod conclusion;
 mod credit;
+mod downloaders;
 mod gossip;
 mod incoming;
 mod invited;
@@ -188,6 +189,7 @@ pub(crate) struct Driver {
     /// When to repeat unanswered hellos.
     greet_again: tokio::time::Instant,
     dialling: Dialling,
+    downloaders: downloaders::Downloaders,
     exchange: credit::Exchange,
     overhead: Overhead,
     validating: validation::Validating,
@@ -240,6 +242,7 @@ impl Driver {
             pushes: BTreeMap::new(),
             greet_again: tokio::time::Instant::now() + GREET_AGAIN,
             dialling: Dialling::default(),
+            downloaders: Default::default(),
             stored_gossip_key: 0,
             noisy: BTreeMap::new(),
             origin,
@@ -335,6 +338,7 @@ impl Driver {
             () = sleep_until(Some(self.greet_again)) => {
                 self.greet_the_silent();
                 self.stand_if_dialled();
+                self.follow_downloaders();
                 self.exchange_credit();
                 self.supply().await?;
             }

@@ -76,18 +76,18 @@ impl Driver {
 }
 
 /// Lists the addresses of connected members: the voters, then a sample that differs from asker to asker. A peer that is
-/// not a member gets only the voters', which it needs to become one. If results spread through a swarm it needs neighbours
-/// too, and gets any peer that `is_in_session`.
+/// not a member gets only the voters', which it needs to become one. If it downloads results or a large model from the
+/// others, it also gets any peer that `may_serve` it.
 pub(super) fn introduce(
     neighbours: Vec<(PeerKey, Vec<Multiaddr>)>,
     members: &Members,
     asker: &PeerKey,
-    is_in_session: impl Fn(&PeerKey) -> bool,
+    may_serve: impl Fn(&PeerKey) -> bool,
 ) -> Vec<Introduction> {
     let (all, voters) = members.members_and_voters();
     let is_shared = |peer: &PeerKey| match all.contains(asker) {
         true => all.contains(peer),
-        false => voters.contains(peer) || members.has_swarm() && is_in_session(peer) && members.hears(peer),
+        false => voters.contains(peer) || may_serve(peer) && members.hears(peer),
     };
     let others = neighbours
         .into_iter()

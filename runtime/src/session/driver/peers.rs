@@ -182,6 +182,7 @@ impl Driver {
             }
         }
         self.feed(Input::Connected(peer));
+        self.follow_downloaders();
     }
 
     /// Tells the other peers who has just used one of this peer's single-use invitations.

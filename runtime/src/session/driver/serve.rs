@@ -4,6 +4,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::limits;
 use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::session::extended::ExtendedMessage;
 use driftless_protocol::session::message::{BlockReply, Message, SnapshotOffer};
 
 use super::Driver;
@@ -14,6 +15,13 @@ use driftless_network::control::ReplyHandle;
 impl Driver {
     /// Answers one request on a thread that may block on the disk.
     pub(super) fn serve(&mut self, from: PeerKey, bytes: &[u8], reply: ReplyHandle) {
+        if let Ok(ExtendedMessage::Downloading(state)) = ExtendedMessage::from_bytes(bytes) {
+            reply.send(match self.parts.members.hears(&from) {
+                true => self.downloading(from, state).to_bytes(),
+                false => Message::Refused.to_bytes(),
+            });
+            return;
+        }
         let question = match Message::from_bytes(bytes) {
             Ok(question) => question,
             Err(error) => return tracing::debug!(from = %from.short(), %error, "ignoring an invalid request"),
@@ -31,8 +39,9 @@ impl Driver {
         }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());
         if question == Message::GetPeers {
+            let needs_neighbours = self.parts.members.has_swarm() || self.downloaders.is_sharing(&from);
             let peers = introduce((self.parts.neighbours)(), &self.parts.members, &from, |peer| {
-                self.addresses.has_greeted(peer)
+                needs_neighbours && self.addresses.has_greeted(peer)
             });
             reply.send(Message::Peers(peers).to_bytes());
             return;

@@ -78,7 +78,7 @@ pub(super) fn adopt_shards(folder: &SessionFolder, data: &[PathBuf]) -> Result<(
     }
 }
 
-fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
+pub(super) fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
     match charter.manifest.data.held() {
         _ if charter.manifest.model.is_external() => {
             paths.is_empty().then_some(()).ok_or(NodeError::ExternalData)

@@ -68,7 +68,7 @@ pub use folder::create_folder;
 pub use folder::{SessionFiles, genesis_state};
 pub use handle::{SessionControl, SessionHandle};
 pub use joining::JoinProgress;
-pub use joining::{Reading, outage_note};
+pub use joining::{JoinHooks, ModelSource, Reading, local_copies, model_files, outage_note};
 pub use prepared::SessionOptions;
 pub(crate) use traffic::Traffic;
 

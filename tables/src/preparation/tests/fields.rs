@@ -18,7 +18,7 @@ pub(super) fn draws(seed: u8) -> impl FnMut(usize) -> usize {
 #[test]
 fn a_field_of_any_name_is_reported_unless_the_template_reads_it() {
     let model = Model::new(
-        "{% for m in messages %}<|im_start|>{{ m.role }}{{ m.name if m.role == 'user' }}{{ '!' if m.loud }}\n{{ m.content }}<|im_end|>{% endfor %}",
+        "{% for m in messages %}<|im_start|>{{ m.role }}{{ m.name if m.role == 'user' }}\n{{ m.content }}{{ '!' if m.loud }}<|im_end|>{% endfor %}",
     );
     for seed in 0..40 {
         let mut draw = draws(seed);
@@ -109,17 +109,21 @@ fn text_that_is_dropped_empty_or_outside_the_template_is_reported() {
         (&drops_text, chat(json!(["Q", "A<|im_end|>"])), "special token twice"),
         (&drops_text, json!({ "prompt": "Q", "completion": "A" }), "--column prompt,completion"),
     ] {
-        let (_, notes) = model.learns("a.jsonl", &record);
-        assert!(notes.contains(expected) && !notes.contains("empty answer"), "{record}: {notes}");
+        let (samples, notes) = model.learns("a.jsonl", &record);
+        assert!(
+            notes.contains(expected) && !notes.contains("empty answer"),
+            "{record}: {samples:?}: {notes}"
+        );
     }
 }
 
 /// The expected text is built here, message by message.
 #[test]
 fn a_long_conversation_is_learned_like_a_short_one() {
-    let moves_system = CALLS
-        .replace("for m in messages", "for m in messages[1:]")
-        .replace("{% if m.content", "{{ messages[0].content if loop.revindex == 2 }}{% if m.content");
+    let moves_system = CALLS.replace("for m in messages", "for m in messages if m.role != 'system'").replace(
+        "{% if m.content",
+        "{{ messages[0].content if loop.revindex == 2 and messages[0].role == 'system' }}{% if m.content",
+    );
     for seed in 0..12 {
         let (mut draw, is_moved) = (draws(seed), seed % 3 == 0);
         let mut messages = vec![json!({ "role": "system", "content": "S" })];

@@ -74,7 +74,9 @@ impl Model {
             samples.push(text.replace("<|im_start|>", "^").replace("<|im_end|>", "$"));
             Ok(())
         });
-        let notes = summary.and_then(|summary| summary.notes(context)).map_err(|error| error.to_string())?;
+        let notes = summary
+            .and_then(|summary| Ok([summary.notes(context)?, vec![summary.held_out(context)]].concat()));
+        let notes = notes.map_err(|error| error.to_string())?;
         Ok((samples, notes.join("\n")))
     }
 

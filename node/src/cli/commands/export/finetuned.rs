@@ -37,7 +37,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
     let Some(base) = &options.adapters else {
         if !folder.staging().join("config.json").exists() {
-            let other = if has_adapters { ", and `export --adapters MODEL` one that PEFT loads" } else { "" };
+            let other = if has_adapters { ", and `export --adapters` one that PEFT loads" } else { "" };
             output
                 .note(&format!("note: the `finetune` command saves a folder that transformers loads{other}"));
         }
@@ -73,7 +73,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 
 fn write_adapters(offline: &Offline, base: &str, into: &Path) -> Result<(), CommandError> {
     let mut config: Map<String, Value> = read(offline, CONFIG)?;
-    config.insert("base_model_name_or_path".into(), base.into());
+    if !base.is_empty() {
+        config.insert("base_model_name_or_path".into(), base.into());
+    }
     let path = into.join("adapter_config.json");
     fs::write(&path, format!("{:#}\n", Value::Object(config))).map_err(files::failed(&path))?;
 

@@ -3,6 +3,7 @@
 mod coefficients;
 mod external;
 mod finetuned;
+mod frozen;
 mod model_card;
 mod pooled;
 mod privacy;
@@ -18,6 +19,7 @@ use serde_json::json;
 
 use super::eval::load;
 use super::{EarlierFlags, StateArgument};
+use crate::creation::original;
 use crate::error::CommandError;
 use crate::inference::generation::TextSettings;
 use crate::inference::no_text;
@@ -46,10 +48,14 @@ pub(crate) struct Options {
     /// The data type of a language model's weights; bf16 halves the file size [default: f32].
     #[arg(long, value_enum, value_name = "TYPE")]
     pub dtype: Option<NumberType>,
-    /// Export only the LoRA adapters, in PEFT format. MODEL is the hub name or folder of the base model
-    /// [default: merge the adapters into the model].
-    #[arg(long, value_name = "MODEL")]
+    /// Export only the LoRA adapters, in PEFT format. MODEL is the Hub name or folder of the base model, if the session's is not
+    /// to be used [default: merge the adapters into the model].
+    #[arg(long, value_name = "MODEL", num_args = 0..=1, default_missing_value = "")]
     pub adapters: Option<String>,
+    /// The folder of the original model of a session with --base-bits. The adapters are merged into its weights [default: the
+    /// folder that was given to `new` or `join`, or the Hugging Face cache, or else the quantized weights].
+    #[arg(long, value_name = "DIR", conflicts_with = "adapters")]
+    pub base: Option<PathBuf>,
     #[command(flatten)]
     pub earlier: EarlierFlags,
     /// List everybody who contributed in the model card, also past members, by their chosen name and their key.
@@ -70,6 +76,11 @@ pub enum NumberType {
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline =
         state_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
+    if options.base.is_some() && offline.base().is_none() {
+        return Err(CommandError::Usage(
+            "--base applies only to a session that `new --lora` has created".into(),
+        ));
+    }
     if offline.charter.manifest.model.is_external() {
         if options.credits {
             return Err(CommandError::Usage("the export of a script's model has no model card for --credits; `driftless members` lists the contributors".into()));
@@ -105,9 +116,24 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let folder = stage(&offline, options)?;
     let (trained, parameters) = (trained_shape_of(&offline.charter.manifest.model), offline.parameters()?);
     let (frozen, into) = (map_base(offline.base().as_deref(), &shape)?, folder.staging());
+    let mut merged_into = None;
     match (&options.adapters, &frozen) {
         (Some(base), _) => {
+            let base =
+                if base.is_empty() && frozen.is_some() { &frozen::name(&offline, output) } else { base };
             huggingface::export_adapters_and_rows(into, &trained, &parameters, frozen.as_ref(), base, &how)?
+        }
+        (None, Some(quantized)) if quantized.quantization().is_some() => {
+            let scratch = tempfile::tempdir_in(into).map_err(files::failed(into))?;
+            let found = frozen::unquantized(&offline, options.base.as_deref(), scratch.path())?;
+            output.note(&match &found {
+                Some((_, folder)) => format!("merging into the original weights in {}", folder.display()),
+                None => "note: merging into the quantized weights, which are less accurate than the original ones; --base DIR \
+                         names a folder that has those".into(),
+            });
+            merged_into = Some(if found.is_some() { "original" } else { "quantized" });
+            let weights = found.as_ref().map_or(quantized, |(original, _)| original);
+            huggingface::export_merged(into, &trained, &parameters, weights, &how)?
         }
         (None, Some(frozen)) => huggingface::export_merged(into, &trained, &parameters, frozen, &how)?,
         (None, None) => huggingface::export_with(into, &shape, &parameters, &how)?,
@@ -116,10 +142,13 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         Some(_) => "adapter_config.json and adapter_model.safetensors, which PEFT can load",
         None => "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load",
     };
-    model_card::write(folder.staging(), &offline, options)?;
+    model_card::write(folder.staging(), &offline, options, merged_into)?;
     files::commit(folder, &options.out, output)?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
-    let object = json!({ "event": "exported", "out": options.out.to_string_lossy(), "height": height, "digest": digest });
+    let mut object = json!({ "event": "exported", "out": options.out.to_string_lossy(), "height": height, "digest": digest });
+    if let Some(weights) = merged_into {
+        object["merged_into"] = weights.into();
+    }
     output.result(&object, || {
         format!("wrote {} (height {height}, state {}): {written}", options.out.display(), digest.short())
     });
@@ -128,6 +157,12 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 
 /// Prepares to write to `--out`, which must hold neither the session nor the base model.
 fn stage(offline: &Offline, options: &Options) -> Result<ModelFolder, CommandError> {
-    let inputs = files::session_inputs(&offline.folder).and(&options.adapters);
+    let models = [
+        options.adapters.as_ref().map(PathBuf::from),
+        options.base.clone(),
+        original::remembered(&offline.folder),
+    ];
+    let inputs =
+        files::session_inputs(&offline.folder).and(models.into_iter().flatten().filter(|path| path.is_dir()));
     ModelFolder::new(&options.out, inputs).map_err(files::failed(&options.out))
 }

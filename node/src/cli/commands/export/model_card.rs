@@ -89,17 +89,25 @@ pub(super) fn credits(offline: &Offline) -> String {
 }
 
 /// Writes the model card of a language model.
-pub(super) fn write(staging: &Path, offline: &Offline, options: &Options) -> Result<(), CommandError> {
+pub(super) fn write(
+    staging: &Path,
+    offline: &Offline,
+    options: &Options,
+    merged_into: Option<&str>,
+) -> Result<(), CommandError> {
     let path = options.out.join(CARD);
     let credits = if options.credits { credits(offline) } else { String::new() };
-    std::fs::write(staging.join(CARD), card(offline, options)? + &credits).map_err(files::failed(&path))
+    std::fs::write(staging.join(CARD), card(offline, options, merged_into)? + &credits)
+        .map_err(files::failed(&path))
 }
 
-fn card(offline: &Offline, options: &Options) -> Result<String, CommandError> {
+fn card(offline: &Offline, options: &Options, merged_into: Option<&str>) -> Result<String, CommandError> {
     let manifest = &offline.charter.manifest;
     let beginning = match manifest.origin.pages() {
         _ if let Some(bits) = base_bits(offline) => {
-            &format!("a pretrained model, quantized to {bits} bits and fine-tuned with LoRA")
+            let merged =
+                merged_into.map_or(String::new(), |weights| format!("; merged into the {weights} weights"));
+            &format!("a pretrained model, quantized to {bits} bits and fine-tuned with LoRA{merged}")
         }
         _ if manifest.origin.base().is_some() => "a pretrained model, fine-tuned with LoRA",
         [] => "random parameters",
@@ -134,7 +142,9 @@ fn card(offline: &Offline, options: &Options) -> Result<String, CommandError> {
         manifest.model.context(),
     );
     let opening = opening(offline, options, &facts)?;
-    Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{opening}"))
+    let base = crate::creation::original::name(manifest)
+        .map_or(String::new(), |name| format!("base_model: {name}\n"));
+    Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n{base}---\n{opening}"))
 }
 
 /// The value of `--base-bits`, if it was given.

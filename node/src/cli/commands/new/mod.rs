@@ -14,6 +14,7 @@ use driftless_tables::TableError;
 use super::identity;
 use crate::creation::config::TermsError;
 use crate::creation::hub::{Fetched, Files};
+use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
 use crate::creation::{compatibility, disclosure, forecast, outlook, successor};
@@ -101,6 +102,10 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     create_folder(folder, &created.manifest, &created.files)?;
     adopt_texts(folder, &created, scratch.path())?;
+    let model =
+        if let Source::Pretrained(model) = &request.source { Some(model.folder.clone()) } else { None };
+    let model = model.or_else(|| original::remembered(parent?)).filter(|_| manifest.origin.base().is_some());
+    model.map(|model| original::remember(&own, &model)).transpose()?;
     parent.map(|parent| successor::inherit_credit(parent, &own)).transpose()?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     drop((created, scratch));

@@ -228,6 +228,7 @@ impl Options {
                     lora,
                     quantization,
                     text,
+                    adapter: None,
                 }));
             };
             let manifest = Box::new(folder.manifest()?.manifest().clone());

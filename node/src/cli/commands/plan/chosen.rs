@@ -6,9 +6,9 @@ use driftless_presets::settings::Settings;
 use driftless_protocol::planner::{Limits, Misfit, Role, misfits, plan};
 use serde_json::{Value, json};
 
-use crate::creation::forecast::{self, Download};
+use crate::creation::forecast;
 use crate::creation::request::Request;
-use crate::creation::source::Source;
+use crate::creation::whole_job::WholeJob;
 use crate::terminal::output::{Output, bytes, duration};
 
 /// Prints what `new` chooses, unless that exceeds the peers' memory or disk. Returns it as JSON.
@@ -39,7 +39,7 @@ pub(super) fn print_default(
         bytes(received as u64),
         forecast::worth(chosen, request, useful_peers).map_or(String::new(), |text| format!(" {text}.")),
     ));
-    let download = Download::of(chosen).filter(|_| matches!(request.source, Source::Pretrained(_)));
+    let job = WholeJob::of(chosen, request);
     Some(json!({
         "method": method.as_str(), "batch": manifest.training.batch, "period": manifest.method.period(),
         "fragments": manifest.method.fragments(), "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(),
@@ -47,6 +47,7 @@ pub(super) fn print_default(
         "rounds": worth.map_or(plan.slots / plan.blobs.len() as f64, |worth| worth.rounds),
         "worth": worth.map(|worth| worth.machines), "extrapolated": worth.map(|worth| worth.is_extrapolated), "useful_peers": useful_peers,
         "voters": around.peers.voters, "contributors": plan.drawn, "worth_with_fast_voters": forecast::worth_with_fast_voters(chosen),
-        "download_seconds": download.as_ref().map(|download| download.seconds), "worth_with_download": download.map(|download| download.worth),
+        "download_seconds": job.as_ref().map(|job| job.download_seconds), "worth_with_download": job.as_ref().map(WholeJob::speedup),
+        "job_seconds": job.as_ref().map(|job| job.seconds), "job_seconds_alone": job.as_ref().map(|job| job.seconds_alone),
     }))
 }

@@ -86,7 +86,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PERCENT", value_parser = loss)]
     pub loss: Option<f64>,
     /// Training steps per second of one peer when it is not waiting: the tokens per second from `bench`,
-    /// divided by batch size times sequence length [default: 1 for the presets, and what `new` assumes for its choice].
+    /// divided by batch size times sequence length [default: what `new` assumes, but 1 for the presets of --model].
     #[arg(long, value_name = "STEPS")]
     pub steps_per_second: Option<f64>,
     /// The same speed in tokens per second. The batch size is then chosen for it too.
@@ -209,7 +209,8 @@ impl Planned {
     fn new(settings: &Settings, options: &Options, limits: Limits) -> Result<Planned, CommandError> {
         let mut around = circumstances(options, settings.around.tokens)?;
         around.peers.voters = settings.around.peers.voters;
-        if options.tokens_per_second.is_some() {
+        let is_pretrained = options.pretrained.model(None).is_some();
+        if options.tokens_per_second.is_some() || is_pretrained {
             around.steps_per_second = settings.around.steps_per_second;
         }
         let ByRole { contributor, voter, .. } = around.lines;

@@ -63,6 +63,8 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
     let voters = if fewest == most { most.to_string() } else { format!("{fewest} to {most}") };
     let training = &planned[0].manifest.training;
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };
+    // The losses were measured with this model.
+    let has_loss = options.model == "gpt:tiny";
     let mut lines = vec![
         format!(
             "{}, {} parameters, {} tokens; {contributors} peers train, {voters} of them vote{followers}",
@@ -81,10 +83,21 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
         String::new(),
         format!(
             "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>9}{:>14}{:>7}",
-            "method", "H", "streams", "update", "mean", "exchange", "overlap", "counted", "time", "loss"
-        ),
+            "method",
+            "H",
+            "streams",
+            "update",
+            "mean",
+            "exchange",
+            "overlap",
+            "counted",
+            "time",
+            if has_loss { "loss" } else { "" }
+        )
+        .trim_end()
+        .into(),
     ];
-    lines.extend(planned.iter().map(|planned| row(planned, &around.peers)));
+    lines.extend(planned.iter().map(|planned| row(planned, &around.peers, has_loss)));
     lines.push(String::new());
     lines.push(format!(
         "{:<18}{:<12}{:>12}{:>12}{:>11}{:>11}{:>11}{:>11}{:>10}{:>10}",
@@ -120,12 +133,13 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
     lines.join("\n").trim_end().to_owned() + "\n"
 }
 
-fn row(planned: &Planned, peers: &Peers) -> String {
+fn row(planned: &Planned, peers: &Peers, has_loss: bool) -> String {
     let Planned { name, manifest, plan, .. } = planned;
     let pace = &plan.pace;
     let loss = measured_loss(name.as_str()).map_or("-".into(), |loss| format!("{loss:.2}"));
+    let loss = if has_loss { format!("{loss:>7}") } else { String::new() };
     format!(
-        "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>8.1}%{:>14}{loss:>7}",
+        "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>8.1}%{:>14}{loss}",
         name.as_str(),
         plan.steps,
         plan.blobs.len(),

@@ -1,8 +1,8 @@
 //! Downloads a session's dataset, tokenizer and initial parameters.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::JoinProgress;
+use super::copies::model_files;
+use super::reports::Reports;
+use super::swarm::Swarm;
 use crate::session::driver;
-use crate::session::node::{Neighbourhood, Node, NodeError, SessionFiles};
+use crate::session::node::{Neighbourhood, Node, NodeError};
 use driftless_network::bandwidth::Caps;
 use driftless_network::blobs::{BlobStore, DataPlane, FetchError, Hooks, Source, SourceError, Welcome};
 use driftless_network::control::RequestError;
@@ -80,17 +83,19 @@ impl Files {
         }
     }
 
-    /// Fetches the missing files, until one of them fails. Returns its index with the error.
+    /// Fetches the missing files before `end`, until one of them fails. Returns its index with the error.
     async fn fetch(
         &mut self,
         plane: &DataPlane,
+        end: usize,
         mut sources: Vec<Source>,
         progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<(), (usize, FetchError)> {
         let mut tick = tokio::time::interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut waiting, mut running) = (self.missing.clone(), FuturesUnordered::new());
-        loop {
+        let mut waiting: BTreeSet<usize> = self.missing.range(..end).copied().collect();
+        let mut running = FuturesUnordered::new();
+        while self.missing.first().is_some_and(|first| *first < end) {
             self.announce(progress);
             while running.len() < AT_ONCE
                 && let Some(index) = waiting.pop_first()
@@ -105,84 +110,187 @@ impl Files {
                 fetched = running.next() => match fetched {
                     Some((index, Ok(_))) => drop(self.missing.remove(&index)),
                     Some((index, Err(error))) => return Err((index, error)),
-                    None => return Ok(()),
+                    None => break,
                 },
                 _ = tick.tick() => self.report(plane, progress),
             }
         }
+        Ok(())
     }
 }
 
-impl Node {
-    /// Files by their roots from the session's peers, or from the user's own copies.
-    pub(super) async fn fetch_files(
-        &self,
-        charter: &Charter,
-        download: Download<'_>,
-        data: Vec<PathBuf>,
-    ) -> Result<SessionFiles, NodeError> {
-        let texts = if data.is_empty() { charter.texts() } else { &[] };
-        let wanted: Vec<DataFile> = texts.iter().cloned().chain(charter.beginnings()).collect();
-        let folder = self.inner.folder.session(charter.session);
-        let store = Arc::new(BlobStore::open(folder.blobs())?);
-        if !wanted.is_empty() {
-            self.fetch_blobs(download, store.clone(), wanted).await?;
-        }
-        let fetched = texts.iter().map(|file| store.path(&file.root));
-        let data = fetched.chain(data).collect();
-        let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| store.path(&file.root));
-        Ok(SessionFiles { data, tokenizer, ..SessionFiles::default() })
-    }
+/// A download in progress.
+pub(super) struct Downloader<'a> {
+    node: &'a Node,
+    download: Download<'a>,
+    charter: &'a Charter,
+    pub plane: DataPlane,
+    /// The peers that have the manifest. They may open a data connection, as one behind NAT has to.
+    holders: watch::Sender<BTreeSet<PeerKey>>,
+    reports: Reports,
+    files: Files,
+    /// The model's files are the last of them, from this index on.
+    model_from: usize,
+}
 
-    async fn fetch_blobs(
-        &self,
-        download: Download<'_>,
-        store: Arc<BlobStore>,
-        wanted: Vec<DataFile>,
-    ) -> Result<(), NodeError> {
-        let Download { invitation, mut peer, caps, progress, outage } = download;
-        let session = invitation.session;
-        // A peer behind NAT may have to open the connection itself.
-        let (holders, known) = watch::channel(BTreeSet::new());
-        let welcome = move |peer: PeerKey| match known.borrow().contains(&peer) {
-            true => Welcome::Stranger,
-            false => Welcome::No,
+impl<'a> Downloader<'a> {
+    /// Prepares the download of a session's files, without its dataset if the user `has_texts`. `None` if there are no files.
+    pub(super) fn start(
+        node: &'a Node,
+        charter: &'a Charter,
+        download: Download<'a>,
+        has_texts: bool,
+    ) -> Result<Option<Downloader<'a>>, NodeError> {
+        let (session, model) = (charter.session, model_files(charter));
+        let store = Arc::new(BlobStore::open(node.inner.folder.session(session).blobs())?);
+        let of_model: BTreeSet<Hash> = model.iter().map(|file| file.root).collect();
+        let mut all: Vec<DataFile> = charter.texts().iter().filter(|_| !has_texts).cloned().collect();
+        all.extend(charter.beginnings().into_iter().filter(|file| !of_model.contains(&file.root)));
+        let model_from = all.len();
+        all.extend(model);
+        if all.is_empty() {
+            return Ok(None);
+        }
+        let ((holders, known), others) =
+            (watch::channel(BTreeSet::new()), Arc::new(watch::Sender::new(None)));
+        let reports = Reports::start(node.inner.control.clone(), session, download.peer, others.clone());
+        let welcome = move |peer: PeerKey| {
+            let is_joiner = others.borrow().iter().flatten().any(|(joiner, _)| *joiner == peer);
+            if is_joiner || known.borrow().contains(&peer) { Welcome::Stranger } else { Welcome::No }
         };
         let hooks = Hooks { welcome: Arc::new(welcome), accept: Arc::new(|_, _, _| false) };
-        let socket = self.inner.data_ports.any()?;
-        let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
-        self.inner.lasting.meter.count_data(None, &plane);
-        plane.tunnel_through(&self.inner.control, Some(session));
-        if wanted.iter().map(|file| file.length).sum::<u64>() > SHARED_FROM {
-            let _ = tokio::time::timeout(MEETING, self.meet_more_sources(session, peer)).await;
+        let socket = node.inner.data_ports.any()?;
+        let (plane, _events) = DataPlane::start(socket, node.inner.seed, store, download.caps, hooks)?;
+        node.inner.lasting.meter.count_data(None, &plane);
+        plane.tunnel_through(&node.inner.control, Some(session));
+        let files = Files { missing: (0..all.len()).collect(), all, arrived: 0, name: None };
+        Ok(Some(Downloader { node, download, charter, plane, holders, reports, files, model_from }))
+    }
+
+    /// Fetches everything but the model.
+    pub(super) async fn fetch_others(&mut self) -> Result<(), NodeError> {
+        self.fetch_before(self.model_from).await
+    }
+
+    /// Whether the store lacks any of the model's files.
+    pub(super) fn lacks_model(&mut self) -> bool {
+        let (files, store) = (&mut self.files, self.plane.store());
+        files.missing.retain(|index| !store.contains(&files.all[*index].root));
+        !files.missing.is_empty()
+    }
+
+    /// Fetches what is missing of the model, and ends the download.
+    pub(super) async fn finish(mut self) -> Result<(), NodeError> {
+        self.lacks_model();
+        self.fetch_before(self.files.all.len()).await?;
+        self.plane.close().await;
+        Ok(())
+    }
+
+    /// Fetches the files before an index, through any number of outages.
+    async fn fetch_before(&mut self, end: usize) -> Result<(), NodeError> {
+        let (node, invitation, session) = (self.node, self.download.invitation, self.charter.session);
+        let wanted = || self.files.missing.range(..end).map(|index| self.files.all[*index].length);
+        if wanted().next().is_none() {
+            return Ok(());
         }
-        let mut files = Files { missing: (0..wanted.len()).collect(), all: wanted, arrived: 0, name: None };
+        let is_large = wanted().sum::<u64>() > SHARED_FROM;
+        if is_large {
+            let _ = tokio::time::timeout(MEETING, node.meet_more_sources(session, self.download.peer)).await;
+        }
         let mut fruitless = 0;
         loop {
-            let (before, next_attempt) = ((files.arrived, files.missing.len()), Instant::now() + PAUSE);
-            let peers = self.manifest_holders(invitation, peer).await;
-            holders.send_replace(peers.iter().copied().collect());
-            let failure = match self.sources(session, &peers, &self.data_addresses(&plane)()).await {
-                Ok(sources) => match files.fetch(&plane, sources, progress).await {
-                    Ok(()) => break,
-                    Err((index, error @ FetchError::NoSource { .. })) => {
-                        not_fetched(&files.all[index].name, &error)
+            let (before, next_attempt) =
+                ((self.files.arrived, self.files.missing.len()), Instant::now() + PAUSE);
+            let peers = node.manifest_holders(invitation, self.download.peer).await;
+            self.holders.send_replace(peers.iter().copied().collect());
+            let creator = self.charter.founding_seats().into_iter().find(|seat| peers.contains(seat));
+            self.reports.own.send_modify(|(tracker, _)| *tracker = creator.unwrap_or(self.download.peer));
+            let failure = match node.sources(session, &peers, &node.data_addresses(&self.plane)()).await {
+                Ok(sources) => {
+                    if is_large && end > self.model_from {
+                        self.share(&sources).await?;
                     }
-                    Err((index, error)) => return Err(not_fetched(&files.all[index].name, &error)),
-                },
+                    match self.files.fetch(&self.plane, end, sources, self.download.progress).await {
+                        Ok(()) => return Ok(()),
+                        Err((index, error @ FetchError::NoSource { .. })) => {
+                            not_fetched(&self.files.all[index].name, &error)
+                        }
+                        Err((index, error)) => return Err(not_fetched(&self.files.all[index].name, &error)),
+                    }
+                }
                 Err(error) => error,
             };
             let has_waited;
-            (peer, has_waited) = self.await_peers(invitation, outage).await?;
-            let has_advanced = before != (files.arrived, files.missing.len());
+            (self.download.peer, has_waited) = node.await_peers(invitation, self.download.outage).await?;
+            let has_advanced = before != (self.files.arrived, self.files.missing.len());
             fruitless = if has_waited || has_advanced { 0 } else { fruitless + 1 };
             if fruitless == FRUITLESS {
                 return Err(failure);
             }
             tokio::time::sleep_until(next_attempt).await;
         }
-        plane.close().await;
-        Ok(())
+    }
+
+    /// Gets as much of the model as it can together with the other joiners, if the session's peer names them.
+    async fn share(&mut self, sources: &[Source]) -> Result<(), NodeError> {
+        let tracker = self.reports.own.borrow().0;
+        let (creator, members): (Vec<_>, Vec<_>) =
+            sources.iter().cloned().partition(|source| source.peer == tracker);
+        let mut answers = self.reports.others.clone();
+        let has_answer = tokio::time::timeout(MEETING, answers.wait_for(Option::is_some)).await.is_ok();
+        let Some(creator) = creator.into_iter().next().filter(|_| has_answer) else { return Ok(()) };
+        let (addresses, found) = (self.node.data_addresses(&self.plane)(), watch::Sender::new(members));
+        let (model, name) =
+            (self.files.all[self.model_from..].to_vec(), self.files.all[self.model_from].name.clone());
+        let (plane, reports, members) = (&self.plane, &self.reports, found.subscribe());
+        let swarm = Swarm { plane, creator, members, reports, addresses: addresses.clone() };
+        let (files, progress) = (&mut self.files, &mut *self.download.progress);
+        let length: u64 = files.all.iter().map(|file| file.length).sum();
+        let (before, mut next) = (length - model.iter().map(|file| file.length).sum::<u64>(), Instant::now());
+        files.announce(progress);
+        let report = |bytes: u64| {
+            files.arrived = files.arrived.max(before + bytes);
+            if Instant::now() >= next {
+                next = Instant::now() + REPORT_EVERY;
+                progress(JoinProgress::Arrived { bytes: files.arrived, length });
+            }
+        };
+        let finding =
+            self.node.find_members(self.download.invitation, tracker, &addresses, &self.holders, &found);
+        let shared = tokio::select! {
+            shared = swarm.run(&model, report) => shared,
+            never = finding => match never {},
+        };
+        self.lacks_model();
+        shared.map_err(|error| not_fetched(&name, &error.into()))
+    }
+}
+
+impl Node {
+    /// Keeps adding the peers that have finished their own download to those that were `found`.
+    async fn find_members(
+        &self,
+        invitation: &Invitation,
+        tracker: PeerKey,
+        own: &[String],
+        holders: &watch::Sender<BTreeSet<PeerKey>>,
+        found: &watch::Sender<Vec<Source>>,
+    ) -> Infallible {
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            let _ = tokio::time::timeout(MEETING, self.meet_more_sources(invitation.session, tracker)).await;
+            for peer in self.connected().into_iter().filter(|peer| *peer != tracker) {
+                let is_wanted =
+                    found.borrow().len() < SOURCES && found.borrow().iter().all(|known| known.peer != peer);
+                if is_wanted && matches!(self.ask_manifest(invitation, peer).await, Ok(Some(_))) {
+                    holders.send_modify(|holders| _ = holders.insert(peer));
+                    let source = self.source(invitation.session, peer, own).await;
+                    found.send_modify(|found| found.extend(source));
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     /// Dials the invitation's peers for as long as it takes. Returns one that has the session, and whether there was an outage.

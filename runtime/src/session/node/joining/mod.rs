@@ -1,10 +1,15 @@
 //! Joins a session: fetches the manifest and files named by an invitation, and creates the session's folder.
 
+mod copies;
 mod files;
+mod pieces;
+mod reports;
+mod swarm;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_platform::machine::free_disk;
@@ -12,7 +17,7 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{Manifest, ManifestError, SignedManifest};
+use driftless_protocol::agreed::manifest::{DataFile, Manifest, ManifestError, SignedManifest};
 use driftless_protocol::basics::wire::WireError;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
@@ -20,15 +25,16 @@ use futures::future::BoxFuture;
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
-use self::files::{Download, ask_until_delivered};
+pub use self::copies::{local_copies, model_files};
+use self::files::{Download, Downloader, ask_until_delivered};
 use super::folder::{self, OWN_TEXTS};
-use super::{Node, NodeError};
+use super::{Node, NodeError, SessionFiles};
 use crate::engine::check_size;
 use crate::engine::table::TableReader;
 use crate::session::readers::member_ticket;
 use crate::session::wait::Scene;
 use driftless_network::bandwidth::Caps;
-use driftless_network::blobs::BlobStore;
+use driftless_network::blobs::{BlobStore, Traffic};
 use driftless_network::control::RequestError;
 use driftless_tables::preparation;
 
@@ -119,6 +125,18 @@ pub struct Reading<'a> {
     pub note: &'a (dyn Fn(&str) + Sync),
 }
 
+/// Stores as much of a session's model as it can get from outside the session. Downloads are charged to the `Traffic`.
+pub type ModelSource<'a> = dyn Fn(Charter, Arc<BlobStore>, Arc<Traffic>) -> BoxFuture<'a, ()> + Sync + 'a;
+
+/// What a caller adds to a join.
+pub struct JoinHooks<'a, 'b> {
+    pub progress: &'a mut (dyn FnMut(JoinProgress) + Send),
+    /// Is told when the download begins to wait for a connection, and when it has one again.
+    pub outage: &'a (dyn Fn(bool) + Sync),
+    /// Is tried after the data folder's other sessions, and before the peers.
+    pub model: Option<&'a ModelSource<'b>>,
+}
+
 impl Node {
     /// Fetches the manifest and the files of the invitation's session (or takes `data`, whose
     /// hashes must match) and makes its folder.
@@ -134,7 +152,7 @@ impl Node {
         self.join_reading(invitation, data, reading, caps, progress, &outage).await
     }
 
-    /// `outage` is told when the download begins to wait for a connection, and when it has one again.
+    /// [`Node::join_with`] without another source of the model.
     #[doc(hidden)]
     pub fn join_reading<'a>(
         &'a self,
@@ -145,7 +163,21 @@ impl Node {
         progress: &'a mut (dyn FnMut(JoinProgress) + Send),
         outage: &'a (dyn Fn(bool) + Sync),
     ) -> BoxFuture<'a, Result<Hash, NodeError>> {
+        self.join_with(invitation, data, reading, caps, JoinHooks { progress, outage, model: None })
+    }
+
+    /// [`Node::join`] with all its options.
+    #[doc(hidden)]
+    pub fn join_with<'a, 'b: 'a>(
+        &'a self,
+        invitation: &'a Invitation,
+        data: Vec<PathBuf>,
+        reading: Reading<'a>,
+        caps: Caps,
+        hooks: JoinHooks<'a, 'b>,
+    ) -> BoxFuture<'a, Result<Hash, NodeError>> {
         Box::pin(async move {
+            let JoinHooks { progress, outage, model } = hooks;
             let session = invitation.session;
             if self.inner.folder.session(session).exists() {
                 self.take_moved(session, data, reading).await?;
@@ -179,16 +211,10 @@ impl Node {
             {
                 progress(JoinProgress::OnlyFollows { what, remedy });
             }
-            let are_own = !data.is_empty();
-            let fetched =
-                self.fetch_files(&charter, Download { invitation, peer, caps, progress, outage }, data).await;
-            let mut files = fetched.inspect_err(|_| self.discard_if_full(session))?;
-            if are_own {
-                files.data = self.own_texts(&charter.manifest, files.data, reading).await?;
-            }
-            // Check before creating the folder, so that the user can retry with another file.
-            if let Some(rows @ ..FEW_ROWS) = self.check_table(&charter.manifest, &files.data, reading).await?
-            {
+            let download = Download { invitation, peer, caps, progress: &mut *progress, outage };
+            let fetched = self.fetch_files(&charter, download, data, reading, model).await;
+            let (files, rows) = fetched.inspect_err(|_| self.discard_if_full(session))?;
+            if let Some(rows @ ..FEW_ROWS) = rows {
                 progress(JoinProgress::FewRows { rows });
             }
             let this = self.clone();
@@ -201,6 +227,50 @@ impl Node {
             made.map_err(|error| NodeError::Crashed(error.to_string()))?
                 .inspect_err(|_| self.discard_if_full(session))
         })
+    }
+
+    /// Gets the session's files, and returns them with the rows of a site's own table. The user's `data` is checked before the
+    /// model's long download, and before the folder is created, so that the user can retry with other files.
+    async fn fetch_files(
+        &self,
+        charter: &Charter,
+        download: Download<'_>,
+        data: Vec<PathBuf>,
+        reading: Reading<'_>,
+        model: Option<&ModelSource<'_>>,
+    ) -> Result<(SessionFiles, Option<usize>), NodeError> {
+        let (manifest, blobs) = (&charter.manifest, self.inner.folder.session(charter.session).blobs());
+        let Download { invitation, peer, caps, progress, outage } = download;
+        let download = Download { invitation, peer, caps, progress: &mut *progress, outage };
+        let mut downloader = Downloader::start(self, charter, download, !data.is_empty())?;
+        if let Some(downloader) = &mut downloader {
+            downloader.fetch_others().await?;
+        }
+        let path = |file: &DataFile| blobs.join(file.root.to_string());
+        let data = match data.is_empty() {
+            true => charter.texts().iter().map(path).collect(),
+            false => self.own_texts(manifest, data, reading).await?,
+        };
+        let rows = self.check_table(manifest, &data, reading).await?;
+        if let Some(mut downloader) = downloader {
+            let (home, store) = (self.inner.folder.clone(), downloader.plane.store().clone());
+            if downloader.lacks_model() {
+                let (charter, store, data) = (charter.clone(), store.clone(), data.clone());
+                let taking = move || {
+                    folder::insert_data(&charter, &store, &data)
+                        .map(|()| copies::take(&home, &charter, &store))
+                };
+                tokio::task::spawn_blocking(taking)
+                    .await
+                    .map_err(|error| NodeError::Crashed(error.to_string()))??;
+            }
+            if let Some(model) = model.filter(|_| downloader.lacks_model()) {
+                model(charter.clone(), store, downloader.plane.traffic().clone()).await;
+            }
+            downloader.finish().await?;
+        }
+        let tokenizer = manifest.tokenizer.as_ref().map(path);
+        Ok((SessionFiles { data, tokenizer, ..SessionFiles::default() }, rows))
     }
 
     /// Compares a site's own table with the session's schema, and returns its number of rows.
