@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import gc
+import hashlib
 import json
 import math
 import subprocess
@@ -18,6 +19,7 @@ from driftless import _adapters, _saving
 from driftless._errors import DriftlessError, logger
 from driftless._memory import Budget
 from driftless._opening import options_of, script_folder
+from driftless._parameters import dataset_fingerprint, fingerprint
 from driftless._peer import Peer, create, join
 from driftless._pretrained import OWN_SCRIPT, Pretrained, freeze_other_modalities
 from driftless._program import error_in, flags, program
@@ -30,6 +32,8 @@ _VALIDATED = 64
 # The tokens with which a model is checked for being causal.
 _PROBED = 16
 _MISMATCH = "this model is not the session's"
+# With this call, a chat template such as Llama 3.2's writes today's date into each prompt.
+_DATE_CALL = "strftime_now("
 
 
 class _Dataset(NamedTuple):
@@ -42,6 +46,8 @@ class _Dataset(NamedTuple):
     end_token: int | None
     # The value of --validation that gives this split, unless the dataset has one of its own.
     held_out: str | None
+    # The most tokens of a sequence.
+    context: int
 
 
 def _as_flag(held_out: dict[str, float] | None) -> str:
@@ -50,15 +56,20 @@ def _as_flag(held_out: dict[str, float] | None) -> str:
 
 
 def _samples(
-    arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None
+    arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None, is_dated: bool = True
 ) -> Iterator[dict[str, Any]]:
-    """The samples as the program reads and tokenizes them. Its notes go to the terminal."""
+    """The samples as the program reads and tokenizes them. Its notes go to the terminal.
+
+    Unless the reading `is_dated`, it prints nothing, and a template gets a date's format in place of the date.
+    """
     with (
         tempfile.TemporaryDirectory() as folder,
         tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as notes,
     ):
         base.tokenizer.save_pretrained(folder)
         base.config.save_pretrained(folder)
+        for path in () if is_dated else Path(folder).rglob("*.jinja"):
+            path.write_bytes(path.read_bytes().replace(_DATE_CALL.encode(), b"("))
         if not any(Path(folder, name).exists() for name in ("tokenizer.json", "merges.txt")):
             raise DriftlessError(f"transformers cannot save this model's tokenizer as a tokenizer.json. {OWN_SCRIPT}")
         options = {"dir": arguments.dir, "from": folder, "context": context, "column": arguments.column}
@@ -69,7 +80,8 @@ def _samples(
         notes.seek(0)
         if preview.returncode != 0:
             raise DriftlessError(error_in(notes.read()) or "the dataset could not be read")
-        print(notes.read(), end="", flush=True)
+        if is_dated:
+            print(notes.read(), end="", flush=True)
 
 
 def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
@@ -92,7 +104,26 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
         training, validation = training[:kept], training[kept:]
     if not training:
         raise DriftlessError(f"the dataset has nothing to learn within {context} tokens; check it, or raise --context")
-    return _Dataset(training, validation, bool(answers[0]), end_token, held_out)
+    return _Dataset(training, validation, bool(answers[0]), end_token, held_out, context)
+
+
+def _fingerprint(arguments: argparse.Namespace, base: Pretrained, data: _Dataset) -> str:
+    """A hash of the training samples in their order, which is the same on every day."""
+    if data.has_answers and _DATE_CALL in str(base.tokenizer.chat_template):
+        validation = data.held_out or arguments.validation
+        data = _dataset(_samples(arguments, base, data.context, validation, is_dated=False), data.context)
+    return hashlib.sha256("".join(map(fingerprint, data.training)).encode()).hexdigest()
+
+
+def _check_dataset(arguments: argparse.Namespace, base: Pretrained, data: _Dataset, peer: Peer) -> None:
+    """Private sessions and those of earlier releases have no fingerprint to compare with."""
+    expected = dataset_fingerprint(peer._member.description)
+    if expected and expected != _fingerprint(arguments, base, data):
+        raise DriftlessError(
+            "these training samples differ from those that the session was created with. Pass the same --data, in the "
+            "same order, with the same --column, --context and tokenizer. For each peer to train on its own data, "
+            "create a session with --private"
+        )
 
 
 def _batch(samples: list[torch.Tensor]) -> Sequences:
@@ -151,7 +182,7 @@ class _Trainer:
     def __init__(
         self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, is_whole: bool
     ) -> None:
-        self._arguments, self.data, self._device = arguments, data, settings.device
+        self._arguments, self._base, self.data, self._device = arguments, base, data, settings.device
         # Frozen weights may keep their precision, which is slow on most CPUs.
         is_narrow = arguments.lora and self._device.type != "cpu"
         self.model = base.load("auto" if is_narrow or arguments.base_bits else torch.float32, is_whole)
@@ -200,6 +231,8 @@ class _Trainer:
             return join(arguments.join, self.model, self._optimizer, **options)
         options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
         options["validation"] = None if data.held_out == "last" else arguments.validation or data.held_out
+        if not options.get("private"):
+            options["_dataset_fingerprint"] = _fingerprint(arguments, self._base, data)
         return create(arguments.name, self.model, self._optimizer, dataset_size=len(data.training), **options)
 
     def train(self, peer: Peer) -> None:
@@ -265,6 +298,7 @@ def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, An
             print("the session has another validation set, so the dataset is read again")
             held_out = _as_flag(description.get("validation"))
             data = trainer.data = _dataset(_samples(arguments, base, context, held_out), context)
+        _check_dataset(arguments, base, data, peer)
         if not base.is_whole(trainer.model):
             logger.warning("warning: an earlier release has created this session, so it has only the language model")
         if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):

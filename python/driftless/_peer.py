@@ -62,10 +62,11 @@ def create(
     parameters.share(shared_buffers)
     # A callback states its epochs in samples. Opacus fits its noise to the length, which therefore must not grow.
     pools_epochs = options.pop("_counts_epochs", epochs is not None) and not adds_noise(optimizer)
+    dataset = options.pop("_dataset_fingerprint", None)
     group.lead(lambda: warn_of_ignored("new", options))
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
-    save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
+    save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs, dataset)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
     has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
     if pools_epochs and peer._is_site and not has_fixed_end and not simulated_peer():

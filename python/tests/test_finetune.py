@@ -17,6 +17,7 @@ from safetensors.torch import load_file
 from transformers import AutoModelForCausalLM, AutoProcessor, AutoTokenizer, T5Config
 
 import driftless
+from driftless import _finetune
 from driftless.__main__ import main
 
 BASE = Path("a model")
@@ -112,6 +113,36 @@ def test_two_peers_fine_tune_a_whole_model_with_the_printed_commands(kind, flags
         torch.testing.assert_close(weights("theirs"), after, rtol=0, atol=0)
     for other in others:
         torch.testing.assert_close(other(input_ids=prompt).logits, model(input_ids=prompt).logits, rtol=0, atol=1e-3)
+
+
+@pytest.mark.parametrize("date", [pytest.param("", marks=pytest.mark.long), "{{ strftime_now('%z') }}"])
+def test_a_joiner_needs_the_samples_of_the_creator(date, folders, monkeypatch, capsys, caplog):
+    save_base("granite", BASE)
+    (BASE / "chat_template.jinja").write_text(date + (BASE / "chat_template.jinja").read_text())
+    Path("other.jsonl").write_text(Path("chats.jsonl").read_text().replace('"7?"', '"7!"'))
+    words, codes = ["finetune", f"--from={BASE}"], []
+
+    def join_twice(_, peer):
+        monkeypatch.setattr(_finetune._Trainer, "train", lambda *_: print("the joiner trains"))
+        # The template's time zone stands in for a later day.
+        monkeypatch.setenv("TZ", "EAST-9")
+        for data in ("other.jsonl", "chats.jsonl"):
+            code = main([*words, f"--join={peer.invitation}", f"--data={data}", f"--dir={folders[1]}"])
+            codes.append((code, *capsys.readouterr()))
+
+    monkeypatch.setattr(_finetune._Trainer, "train", join_twice)
+    assert main([*words, "--name=t", "--data=chats.jsonl", f"--dir={folders[0]}"]) == 0
+    assert [(code, "the joiner trains" in printed) for code, printed, _ in codes] == [(1, False), (0, True)]
+    assert "Pass the same --data" in codes[0][2] and "--private" in codes[0][2] and "buffer" not in caplog.text
+    assert command(folders[1], "export", "--out", "exported")[-1]["whole"]
+
+
+def test_a_private_session_stores_no_fingerprint_of_its_data(folders, monkeypatch):
+    save_base("granite", BASE)
+    descriptions = []
+    monkeypatch.setattr(_finetune._Trainer, "train", lambda _, peer: descriptions.append(peer._member.description))
+    assert alone(folders[0], "--lora --private") == 0
+    assert "constants" not in descriptions[0]
 
 
 def test_a_session_of_an_earlier_release_resumes_with_its_tensors(folders, caplog):
