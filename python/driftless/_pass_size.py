@@ -46,20 +46,20 @@ class _Meter(TorchDispatchMode):
 
 
 class Trials:
-    """`run` takes a pass over a number of sequences of one length. Sizes are the bytes that a pass adds at its peak.
+    """`run` takes a pass over a number of sequences, given their length and how many tokens of each are learned.
 
-    That peak is a convex function of both numbers. So a line through two trials gives a lower bound for a larger pass,
-    while a pass of several sequences needs at most the sum of its parts.
+    Sizes are the bytes that a pass adds at its peak. With one learned token, that is a convex function of the length,
+    so a line through two trials gives a lower bound for a longer one. Several sequences need at most their peaks' sum.
     """
 
-    def __init__(self, run: Callable[[int, int], object], device: torch.device, length: int) -> None:
+    def __init__(self, run: Callable[[int, int, int], object], device: torch.device, length: int) -> None:
         self._run, self._device, self._length = run, device, length
 
     def one_sequence(self, room: float) -> float:
         """The peak of one sequence. If that is above `room`, this may be only a lower bound that is above it too."""
         short, longer = self._length // 8, self._length // 4
         if short > 1:
-            first, second = self._peak(1, short, room), self._peak(1, longer, room)
+            first, second = self._peak(1, short, room, learned=1), self._peak(1, longer, room, learned=1)
             least = second + max(0, second - first) * (self._length - longer) / (longer - short)
             if least > room:
                 return least
@@ -77,11 +77,11 @@ class Trials:
                 return tried, peak
             tried, peak = count * self._length, larger
 
-    def _peak(self, count: int, length: int, room: float) -> float:
+    def _peak(self, count: int, length: int, room: float, learned: int | None = None) -> float:
         meter = _Meter(self._device, room)
         try:
             with meter:
-                self._run(count, length)
+                self._run(count, length, learned or length)
         except RuntimeError as error:
             if not is_out_of_memory(error):
                 raise

@@ -15,6 +15,7 @@ from transformers.modeling_layers import GradientCheckpointingLayer
 
 from driftless._device import fastest_precision
 from driftless._errors import logger
+from driftless._head import Head
 from driftless._memory import Budget, is_out_of_memory, out_of_memory, size_text
 from driftless._pass_size import Trials
 from driftless._staging import MAX_BUFFER_BYTES
@@ -56,7 +57,7 @@ class Steps:
         self._precision = getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device)
         self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
         self._blocks = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
-        self._recomputes = False
+        self._head, self._recomputes = Head(model, self._device), False
         can_compile = self._device.type == "cuda" and importlib.util.find_spec("triton") is not None
         self.is_compiled = can_compile if settings.compiles is None else settings.compiles
         if self.is_compiled:
@@ -80,7 +81,7 @@ class Steps:
         # Every pass but a step's first runs beside the gradients. The shortest one loads kernels and mapped weights.
         for tensor in trained:
             tensor.grad = torch.zeros_like(tensor)
-        self._try_pass(1, min(2, length))
+        self._try_pass(1, min(2, length), 1)
         fixed, trials = budget.held(on_host) + state, Trials(self._try_pass, self._device, length)
         room = budget.target - fixed
         if (peak := trials.one_sequence(room)) > room:
@@ -93,11 +94,12 @@ class Steps:
         passes = f"passes of {tokens} tokens" + " and recomputed activations" * self._recomputes
         print(f"PyTorch needs up to {size_text(needed)} of memory on {self._device}, with {passes}", flush=True)
 
-    def _try_pass(self, count: int, length: int) -> None:
+    def _try_pass(self, count: int, length: int, learned: int) -> None:
         tokens = torch.zeros(length, dtype=torch.long)
+        targets = tokens.masked_fill(torch.arange(length) < length - learned, IGNORED)
         # The tensors of compiled blocks cannot be counted, and are fewer.
         with torch.compiler.set_stance("force_eager") if self.is_compiled else contextlib.nullcontext():
-            self._backward([(tokens, tokens)] * count)
+            self._backward([(tokens, targets)] * count)
 
     def take(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer], clip: float) -> torch.Tensor:
         """Returns the loss, or NaN if no token is learned."""
@@ -151,10 +153,10 @@ class Steps:
             block.training = True
         return True
 
-    def loss(self, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
-        """The sum over the learned tokens."""
-        labels = targets.to(self._device).flatten()
-        return nn.functional.cross_entropy(self._logits(inputs, targets).flatten(0, 1), labels, reduction="sum")
+    def loss(self, inputs: torch.Tensor, targets: torch.Tensor, learned: int = 0) -> torch.Tensor:
+        """The sum over the learned tokens. Given a whole batch's `learned` tokens, it adds to their mean's gradient."""
+        scale = (lambda loss: self._scaler.scale(loss / learned)) if learned else None
+        return self._head.loss(lambda: self._logits(inputs, targets), targets, scale)
 
     def _logits(self, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
         """(B, T, V) for inputs and targets of (B, T)."""
@@ -179,9 +181,7 @@ class Steps:
         total = torch.zeros((), device=self._device)
         for inputs, targets in _passes(sequences, self._tokens):
             begun = time.monotonic()
-            loss = self.loss(inputs, targets)
-            self._scaler.scale(loss / learned).backward()
-            total += loss.detach()
+            total += self.loss(inputs, targets, learned)
             if self._share < 1:
                 torch.accelerator.synchronize(self._device)
                 time.sleep((time.monotonic() - begun) * (1 / self._share - 1))

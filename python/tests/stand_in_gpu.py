@@ -158,11 +158,11 @@ def _autocast(operation, *args, **kwargs):
         return operation(*narrow, **kwargs)
 
 
-def _backward(loss):
+def _backward(tensor, gradient=None):
     """Fails only at its end. A device guard that is written in Python aborts on an error from a dispatch mode."""
     gpu.is_in_backward = True
     try:
-        torch.autograd.backward(loss)
+        torch.autograd.backward(tensor, gradient)
     finally:
         gpu.is_in_backward = False
     gpu.raise_failure()
