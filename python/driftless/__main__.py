@@ -56,7 +56,8 @@ def _parser() -> argparse.ArgumentParser:
     for one in (join, tune):
         one.add_argument("--dir", help="the data folder")
         one.add_argument("--device", help="a PyTorch device such as cuda:1 [default: the accelerator, or else the CPU]")
-        one.add_argument("--tokens-per-pass", type=int, default=4096, help="fewer if memory is short [default: 4096]")
+        help_text = "fewer if memory is short [default: 4096, or 512 on the CPU]"
+        one.add_argument("--tokens-per-pass", type=int, help=help_text)
         precisions = ["float32", "bfloat16", "float16"]
         one.add_argument("--precision", choices=precisions, help="of matrix products [default: the device's fastest]")
         help_text = "use torch.compile [default: with CUDA, if Triton is installed]"

@@ -20,10 +20,11 @@ from driftless._errors import DriftlessError, logger
 from driftless._memory import Budget
 from driftless._opening import options_of, script_folder
 from driftless._parameters import dataset_fingerprint, fingerprint
+from driftless._passes import IGNORED, Sequences
 from driftless._peer import Peer, create, join
 from driftless._pretrained import OWN_SCRIPT, Pretrained, freeze_other_modalities
 from driftless._program import error_in, flags, program
-from driftless._steps import IGNORED, Sequences, Settings, Steps, adamw
+from driftless._steps import Settings, Steps, adamw
 
 _UNLEARNED = 1 << 31
 _LONGEST_CONTEXT = 2048

@@ -1,6 +1,7 @@
 """Trains a built-in language model with transformers, taking the same steps as the built-in engine."""
 
 import contextlib
+import itertools
 import math
 import os
 from dataclasses import replace
@@ -19,11 +20,14 @@ from driftless._member import Member
 from driftless._memory import Budget
 from driftless._muon import Muon
 from driftless._parameters import Parameters
-from driftless._steps import IGNORED, Sequences, Settings, Steps, adamw
+from driftless._passes import IGNORED, Sequences
+from driftless._steps import Settings, Steps, adamw
 
 # The flags of a token: it begins a packed sequence, and the loss does not cover it (the sign bit).
 _FIRST = 1 << 30
 _TOKEN = _FIRST - 1
+# The length of a sequence that shares its pass with others, however little memory there is.
+_SHORT = 16
 
 
 def train(member: Member, given: Settings) -> None:
@@ -56,9 +60,10 @@ def _prepare(description: dict[str, Any], given: Settings) -> tuple[Parameters, 
     optimizers, steps = _optimizers(settings, trained, given), Steps(model, given)
     steps.fit(budget, optimizers, settings["context"], description["batch"])
     if steps.is_compiled:
-        # The session would take the compiler's time for that of a step.
+        # The session would take the compiler's time for that of a step. A single sequence is compiled separately.
         tokens = torch.zeros(settings["context"], dtype=torch.long)
-        steps.gradient([(tokens, tokens)] * min(2, description["batch"]), optimizers)
+        for count, part in itertools.product((1, 2), (tokens, tokens[:_SHORT])):
+            steps.gradient([(part, part)] * count, optimizers)
     return Parameters(model, trained, {}), optimizers, steps
 
 

@@ -4,13 +4,12 @@ import contextlib
 import importlib.util
 import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import torch
 from torch import nn
-from torch.nn.utils.rnn import pad_sequence
 from transformers.modeling_layers import GradientCheckpointingLayer
 
 from driftless._device import fastest_precision
@@ -18,11 +17,9 @@ from driftless._errors import logger
 from driftless._head import Head
 from driftless._memory import Budget, is_out_of_memory, out_of_memory, size_text
 from driftless._pass_size import Trials
+from driftless._passes import IGNORED, Passes, Sequences
 from driftless._staging import MAX_BUFFER_BYTES
 
-IGNORED = -100
-# The inputs and the targets of each sequence.
-Sequences = list[tuple[torch.Tensor, torch.Tensor]]
 # For each parameter: the tensors of its size in an optimizer's state, and the temporary ones while it is updated.
 _OPTIMIZER_TENSORS = {"AdamW": (2, 3), "Muon": (1, 6), "SGD": (0, 2)}
 # These attend in both directions among the tokens of type 0, and without types among all tokens.
@@ -36,7 +33,7 @@ class Settings:
     """How a device is used. `None` chooses what suits it."""
 
     device: torch.device
-    tokens_per_pass: int
+    tokens_per_pass: int | None = None
     precision: str | None = None
     compiles: bool | None = None
     # The share of the time for which a GPU may be busy.
@@ -52,7 +49,8 @@ class Steps:
     """Takes steps on the mean loss per learned token."""
 
     def __init__(self, model: Any, settings: Settings) -> None:
-        self._model, self._device, self._tokens = model, settings.device, settings.tokens_per_pass
+        self._model, self._device = model, settings.device
+        self._passes = Passes.on(self._device, settings.tokens_per_pass)
         self._share = 1.0 if self._device.type == "cpu" else settings.gpu_share
         self._precision = getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device)
         self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
@@ -88,8 +86,8 @@ class Steps:
             self._start_recomputing()
             peak = trials.one_sequence(budget.ceiling - fixed)
         budget.require(fixed + max(peak, scratch), on_host)
-        tokens, peak = trials.largest(peak, min(self._tokens, batch * length), room)
-        self._tokens, needed = min(self._tokens, tokens), fixed + max(peak, scratch)
+        tokens, peak = trials.largest(peak, min(self._passes.tokens, batch * length), room)
+        self._passes.tokens, needed = min(self._passes.tokens, tokens), fixed + max(peak, scratch)
         budget.cap(budget.target if needed <= budget.target else budget.ceiling, on_host)
         passes = f"passes of {tokens} tokens" + " and recomputed activations" * self._recomputes
         print(f"PyTorch needs up to {size_text(needed)} of memory on {self._device}, with {passes}", flush=True)
@@ -118,7 +116,6 @@ class Steps:
 
     def gradient(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer]) -> torch.Tensor:
         """Replaces the gradients, and returns the loss. A batch that does not fit is split further."""
-        sequences = sorted(sequences, key=lambda sequence: -len(sequence[0]))
         while True:
             for optimizer in optimizers:
                 optimizer.zero_grad()
@@ -131,10 +128,10 @@ class Steps:
             self._save_memory(sequences)
 
     def _save_memory(self, sequences: Sequences) -> None:
-        longest = len(sequences[0][0])
-        if (tokens := min(self._tokens, longest * len(sequences))) > longest:
-            self._tokens = max(longest, tokens // 2)
-            logger.warning("a batch does not fit into the memory, so a pass now has %d tokens", self._tokens)
+        longest = max(len(inputs) for inputs, _ in sequences)
+        if (tokens := min(self._passes.tokens, longest * len(sequences))) > longest:
+            self._passes.tokens = max(longest, tokens // 2)
+            logger.warning("a batch does not fit into the memory, so a pass now has %d tokens", self._passes.tokens)
         elif self._start_recomputing():
             logger.warning("one sequence does not fit into the memory, so activations are now recomputed")
         else:
@@ -179,7 +176,7 @@ class Steps:
     def _backward(self, sequences: Sequences) -> torch.Tensor:
         learned = sum(int((targets >= 0).sum()) for _, targets in sequences)
         total = torch.zeros((), device=self._device)
-        for inputs, targets in _passes(sequences, self._tokens):
+        for inputs, targets in self._passes.split(sequences):
             begun = time.monotonic()
             total += self.loss(inputs, targets, learned)
             if self._share < 1:
@@ -201,12 +198,3 @@ def _optimizer_bytes(optimizers: Sequence[torch.optim.Optimizer]) -> tuple[int, 
         state += moments * sum(sizes)
         scratch = max(scratch, 0 if optimizer.defaults.get("fused") else copies * max(sizes, default=0))
     return state, scratch
-
-
-def _passes(sequences: Sequences, tokens: int) -> Iterator[tuple[torch.Tensor, ...]]:
-    """Pads at the end, which a causal model's earlier positions cannot see. The longest sequences come first."""
-    while sequences:
-        count = max(1, tokens // len(sequences[0][0]))
-        inputs, targets = zip(*sequences[:count], strict=True)
-        yield pad_sequence(list(inputs), batch_first=True), pad_sequence(list(targets), True, IGNORED)
-        sequences = sequences[count:]

@@ -7,7 +7,8 @@ from peft import LoraConfig, get_peft_model
 from transformers import AutoConfig, AutoModelForCausalLM
 
 from driftless import _head
-from driftless._steps import IGNORED, Settings, Steps
+from driftless._passes import IGNORED
+from driftless._steps import Settings, Steps
 
 TOKENS = torch.randint(256, (3, 20), generator=torch.Generator().manual_seed(0))
 # Two answers in each row, with 23 tokens in all.

@@ -140,7 +140,8 @@ def test_the_resident_memory_on_a_cpu_is_within_the_limit(folders, text, model, 
     invitation = twin_sessions(folders, "--model", model, "--data", text, "--batch=16", "--period=3")
     command(folders[1], "set", f"--memory={megabytes}MB")
     script = "from driftless.__main__ import main; main(); print(open('/proc/self/status').read())"
-    printed, _ = python("-c", script, "join", invitation, "--dir", folders[1], "--device=cpu").communicate()
+    words = ["join", invitation, "--dir", folders[1], "--device=cpu", "--tokens-per-pass=4096"]
+    printed, _ = python("-c", script, *words).communicate()
     peak = 1024 * int(re.search(r"VmHWM:\s*(\d+)", printed)[1])
     print(printed.partition("Name:")[0], f"the peak is {peak / 1e6:.0f} MB")
     assert "the session is complete" in printed and "4096 tokens" not in printed

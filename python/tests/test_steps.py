@@ -11,7 +11,8 @@ from driftless import DriftlessError, _memory
 from driftless._base import _LEVELS, FrozenLinear
 from driftless._device import fastest_precision, has_bfloat16
 from driftless._muon import Muon
-from driftless._steps import IGNORED, Settings, Steps
+from driftless._passes import IGNORED
+from driftless._steps import Settings, Steps
 
 CPU = torch.device("cpu")
 TOKENS = torch.randint(257, (8, 17), generator=torch.Generator().manual_seed(0))
