@@ -1,10 +1,13 @@
-"""Keeps a LoRA session's frozen base model in its file's precision (docs/reference/language-models.md)."""
+"""Keeps one copy of a frozen base model, in its file's precision (docs/reference/language-models.md)."""
 
+from collections.abc import Callable
 from typing import Any
 
 import torch
+from peft.tuners.tuners_utils import BaseTunerLayer
 from safetensors import safe_open
 from torch import nn
+from torch.utils.checkpoint import checkpoint
 from transformers.pytorch_utils import Conv1D
 
 from driftless._errors import DriftlessError
@@ -15,6 +18,8 @@ _SCALES = ".scales"
 # The levels of NormalFloat4 (Dettmers et al. 2023, QLoRA, arXiv 2305.14314, appendix E).
 _NEGATIVE = [-1.0, -0.6961928, -0.52507305, -0.3949175, -0.28444138, -0.18477343, -0.091050036]
 _LEVELS = [*_NEGATIVE, 0.0, 0.0795803, 0.1609302, 0.2461123, 0.33791524, 0.44070983, 0.562617, 0.72295684, 1.0]
+# Returns a layer's matrix of (outputs, inputs) in a type.
+_Matrix = Callable[[torch.dtype], torch.Tensor]
 
 
 class FrozenLinear(nn.Module):
@@ -41,23 +46,56 @@ class FrozenLinear(nn.Module):
         return matrix.T if self._is_transposed else matrix
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
-        if torch.is_autocast_enabled(x.device.type):
-            x = x.to(torch.get_autocast_dtype(x.device.type))
-        product: torch.Tensor = _Product.apply(x, self)
-        return product if self._bias is None else product + self._bias.to(x.dtype)
+        return _linear(x, self.matrix, self._bias)
+
+
+class _CastLinear(nn.Linear):
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return _linear(x, lambda dtype: self.weight.to(dtype), self.bias)
+
+
+class _CastConv1D(Conv1D):
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return _linear(x, lambda dtype: self.weight.to(dtype).T, self.bias)
+
+
+def avoid_autocast_copies(model: nn.Module, precision: torch.dtype) -> None:
+    """Makes the frozen linear layers of another type convert their matrix only while they multiply.
+
+    Converting them for good would round them, so that they would differ from other peers' and from the saved base.
+    """
+    classes: dict[type, type] = {nn.Linear: _CastLinear, Conv1D: _CastConv1D}
+    for layer in model.modules():
+        if type(layer) in classes and not layer.weight.requires_grad and layer.weight.dtype != precision:
+            layer.__class__ = classes[type(layer)]
+        if isinstance(layer, BaseTunerLayer):
+            # PEFT would widen an adapter's input, which autocast would then narrow into another copy.
+            layer.cast_input_dtype_enabled = False
+
+
+def _linear(x: torch.Tensor, matrix: _Matrix, bias: torch.Tensor | None) -> torch.Tensor:
+    if torch.is_autocast_enabled(x.device.type):
+        x = x.to(torch.get_autocast_dtype(x.device.type))
+    product: torch.Tensor
+    if torch.compiler.is_compiling():
+        # The compiler would merge the two conversions of `_Product`, and keep their result.
+        product = checkpoint(lambda x: x @ matrix(x.dtype).T, x, use_reentrant=False)
+    else:
+        product = _Product.apply(x, matrix)
+    return product if bias is None else product + bias.to(x.dtype)
 
 
 class _Product(torch.autograd.Function):
     """Autograd itself would keep the widened matrix for the backward pass."""
 
     @staticmethod
-    def forward(ctx: Any, x: torch.Tensor, layer: FrozenLinear) -> torch.Tensor:
-        ctx.layer = layer
-        return x @ layer.matrix(x.dtype).T
+    def forward(ctx: Any, x: torch.Tensor, matrix: _Matrix) -> torch.Tensor:
+        ctx.matrix = matrix
+        return x @ matrix(x.dtype).T
 
     @staticmethod
     def backward(ctx: Any, gradient: torch.Tensor) -> tuple[torch.Tensor, None]:
-        return gradient @ ctx.layer.matrix(gradient.dtype), None
+        return gradient @ ctx.matrix(gradient.dtype), None
 
 
 def load_base(model: Any, path: str, device: torch.device) -> None:

@@ -12,6 +12,7 @@ import torch
 from torch import nn
 from transformers.modeling_layers import GradientCheckpointingLayer
 
+from driftless._base import avoid_autocast_copies
 from driftless._device import fastest_precision
 from driftless._errors import logger
 from driftless._head import Head
@@ -53,6 +54,8 @@ class Steps:
         self._passes = Passes.on(self._device, settings.tokens_per_pass)
         self._share = 1.0 if self._device.type == "cpu" else settings.gpu_share
         self._precision = getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device)
+        if self._precision != torch.float32:
+            avoid_autocast_copies(model, self._precision)
         self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
         self._blocks = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
         self._head, self._recomputes = Head(model, self._device), False
