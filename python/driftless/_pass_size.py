@@ -65,6 +65,14 @@ class Trials:
                 return least
         return self._peak(1, self._length, room)
 
+    def longest(self, peak: float, least: int, room: float) -> tuple[int, float]:
+        """From the `peak` of a sequence that does not fit: a length that does, and its peak. Below `least`, zeros."""
+        length = self._length
+        while (length := int(length * min(room / peak, 1 / _MIN_GROWTH))) >= least:
+            if (peak := self._peak(1, length, room)) <= room:
+                return length, peak
+        return 0, 0
+
     def largest(self, peak: float, wanted: int, room: float) -> tuple[int, float]:
         """From the `peak` of one sequence: the tokens that fit, up to `wanted`, and an upper bound of their peak."""
         tried = self._length

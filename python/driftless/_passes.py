@@ -1,6 +1,7 @@
 """Splits a batch into forward and backward passes of sequences with similar lengths."""
 
 import itertools
+import math
 from dataclasses import dataclass
 
 import torch
@@ -21,6 +22,13 @@ class Passes:
 
     tokens: int
     overhead: int
+    # The most tokens whose activations fit into the memory. Only longer sequences have theirs recomputed.
+    kept: float = math.inf
+
+    @property
+    def min_kept(self) -> int:
+        """Recomputing adds up to half to a pass's work, which is less than the overhead of passes shorter than this."""
+        return 2 * self.overhead
 
     @classmethod
     def on(cls, device: torch.device, tokens: int | None) -> "Passes":
@@ -33,7 +41,8 @@ class Passes:
         sequences, passes = sorted(sequences, key=lambda sequence: -len(sequence[0])), []
         while sequences:
             length = len(sequences[0][0])
-            fitting = sequences[: max(1, self.tokens // length)]
+            tokens = self.tokens if length > self.kept else int(min(self.tokens, self.kept))
+            fitting = sequences[: max(1, tokens // length)]
             paddings = itertools.accumulate(length - len(inputs) for inputs, _ in fitting)
             count = sum(padding <= self.overhead for padding in paddings)
             inputs, targets = zip(*sequences[:count], strict=True)

@@ -58,7 +58,9 @@ class Steps:
             avoid_autocast_copies(model, self._precision)
         self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
         self._blocks = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
-        self._head, self._recomputes = Head(model, self._device), False
+        self._head, self._latest_shape = Head(model, self._device), (0, 0)
+        # The modules whose `gradient_checkpointing` is set for each pass.
+        self._switches: list[Any] = []
         can_compile = self._device.type == "cuda" and importlib.util.find_spec("triton") is not None
         self.is_compiled = can_compile if settings.compiles is None else settings.compiles
         if self.is_compiled:
@@ -84,15 +86,19 @@ class Steps:
             tensor.grad = torch.zeros_like(tensor)
         self._try_pass(1, min(2, length), 1)
         fixed, trials = budget.held(on_host) + state, Trials(self._try_pass, self._device, length)
-        room = budget.target - fixed
+        room, kept_peak = budget.target - fixed, 0.0
         if (peak := trials.one_sequence(room)) > room:
-            self._start_recomputing()
+            if self._model.supports_gradient_checkpointing:
+                kept, kept_peak = trials.longest(peak, self._passes.min_kept, room)
+                self._recompute_above(0)
             peak = trials.one_sequence(budget.ceiling - fixed)
+            if self._switches:
+                self._recompute_above(kept)
         budget.require(fixed + max(peak, scratch), on_host)
         tokens, peak = trials.largest(peak, min(self._passes.tokens, batch * length), room)
-        self._passes.tokens, needed = min(self._passes.tokens, tokens), fixed + max(peak, scratch)
+        self._passes.tokens, needed = min(self._passes.tokens, tokens), fixed + max(peak, kept_peak, scratch)
         budget.cap(budget.target if needed <= budget.target else budget.ceiling, on_host)
-        passes = f"passes of {tokens} tokens" + " and recomputed activations" * self._recomputes
+        passes = f"passes of {tokens} tokens" + f" and {self._recomputation()}" * bool(self._switches)
         print(f"PyTorch needs up to {size_text(needed)} of memory on {self._device}, with {passes}", flush=True)
 
     def _try_pass(self, count: int, length: int, learned: int) -> None:
@@ -128,30 +134,33 @@ class Steps:
                 if not is_out_of_memory(error):
                     raise
             # The failed pass's tensors are free only once its exception is gone.
-            self._save_memory(sequences)
+            self._save_memory(*self._latest_shape)
 
-    def _save_memory(self, sequences: Sequences) -> None:
-        longest = max(len(inputs) for inputs, _ in sequences)
-        if (tokens := min(self._passes.tokens, longest * len(sequences))) > longest:
-            self._passes.tokens = max(longest, tokens // 2)
+    def _save_memory(self, count: int, length: int) -> None:
+        """Avoids another pass like the one that has failed."""
+        if count > 1:
+            self._passes.tokens = max(length, count * length // 2)
             logger.warning("a batch does not fit into the memory, so a pass now has %d tokens", self._passes.tokens)
-        elif self._start_recomputing():
-            logger.warning("one sequence does not fit into the memory, so activations are now recomputed")
+        elif length <= self._passes.kept and self._model.supports_gradient_checkpointing:
+            self._recompute_above(length // 2 if length // 2 >= self._passes.min_kept else 0)
+            logger.warning("one sequence does not fit into the memory, so passes now use %s", self._recomputation())
         else:
-            raise out_of_memory(f"one sequence of {longest} tokens does not fit into the memory of {self._device}")
+            raise out_of_memory(f"one sequence of {length} tokens does not fit into the memory of {self._device}")
 
-    def _start_recomputing(self) -> bool:
-        """Turns activation checkpointing on. Returns False if it was on already, or if the model lacks it."""
-        if self._recomputes or not self._model.supports_gradient_checkpointing:
-            return False
-        self._recomputes = True
-        # transformers 5 has renamed it.
-        enable = getattr(self._model, "activation_checkpointing_enable", None)
-        (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
-        for block in self._blocks:
-            # Only a block in training mode recomputes. Its layers keep their mode, and so their dropout.
-            block.training = True
-        return True
+    def _recompute_above(self, length: int) -> None:
+        """Turns activation checkpointing on for the passes of longer sequences."""
+        if self._passes.kept == math.inf:
+            # transformers 5 has renamed it.
+            enable = getattr(self._model, "activation_checkpointing_enable", None)
+            (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
+            self._switches = [one for one in self._model.modules() if getattr(one, "gradient_checkpointing", False)]
+            for block in self._blocks:
+                # Only a block in training mode recomputes. Its layers keep their mode, and so their dropout.
+                block.training = True
+        self._passes.kept = length
+
+    def _recomputation(self) -> str:
+        return "recomputed activations" + f" for sequences above {self._passes.kept} tokens" * (self._passes.kept > 0)
 
     def loss(self, inputs: torch.Tensor, targets: torch.Tensor, learned: int = 0) -> torch.Tensor:
         """The sum over the learned tokens. Given a whole batch's `learned` tokens, it adds to their mean's gradient."""
@@ -180,7 +189,9 @@ class Steps:
         learned = sum(int((targets >= 0).sum()) for _, targets in sequences)
         total = torch.zeros((), device=self._device)
         for inputs, targets in self._passes.split(sequences):
-            begun = time.monotonic()
+            begun, self._latest_shape = time.monotonic(), (len(inputs), inputs.shape[1])
+            for module in self._switches:
+                module.gradient_checkpointing = inputs.shape[1] > self._passes.kept
             total += self.loss(inputs, targets, learned)
             if self._share < 1:
                 torch.accelerator.synchronize(self._device)

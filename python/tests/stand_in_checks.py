@@ -105,7 +105,7 @@ def take_two_steps(description, precision):
         assert steps.take([(row, row) for row in tokens], optimizers, 1.0).isfinite()
 
 
-@pytest.mark.parametrize("seeds", [range(6, 11), pytest.param(range(40), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(5, 10), pytest.param(range(40), marks=pytest.mark.long)])
 def test_the_peak_is_within_the_limit_and_near_the_stated_figure(seeds, tmp_path, monkeypatch, capsys, caplog):
     # The stand-in's tensors are in this process's memory too, and would count twice.
     monkeypatch.setattr(_memory, "_resident", lambda: 0)
