@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 import torch
-from peft.tuners.tuners_utils import BaseTunerLayer
 from safetensors import safe_open
 from torch import nn
 from torch.utils.checkpoint import checkpoint
@@ -59,7 +58,7 @@ class _CastConv1D(Conv1D):
         return _linear(x, lambda dtype: self.weight.to(dtype).T, self.bias)
 
 
-def avoid_autocast_copies(model: nn.Module, precision: torch.dtype) -> None:
+def avoid_autocast_copies(model: Any, precision: torch.dtype) -> None:
     """Makes the frozen linear layers of another type convert their matrix only while they multiply.
 
     Converting them for good would round them, so that they would differ from other peers' and from the saved base.
@@ -68,18 +67,29 @@ def avoid_autocast_copies(model: nn.Module, precision: torch.dtype) -> None:
     for layer in model.modules():
         if type(layer) in classes and not layer.weight.requires_grad and layer.weight.dtype != precision:
             layer.__class__ = classes[type(layer)]
-        if isinstance(layer, BaseTunerLayer):
+        if hasattr(layer, "cast_input_dtype_enabled"):
             # PEFT would widen an adapter's input, which autocast would then narrow into another copy.
             layer.cast_input_dtype_enabled = False
+
+
+def move_embedding_to_host(model: Any, device: torch.device) -> bool:
+    """Looks tokens up in the system's memory. Returns False if the table is trained, or is also the output layer's."""
+    embedding = model.get_input_embeddings()
+    if not isinstance(embedding, nn.Embedding) or embedding.weight.requires_grad:
+        return False
+    if any(getattr(one, "tie_word_embeddings", False) for one in (model.config, model.config.get_text_config())):
+        return False
+    look_up = embedding.cpu().forward
+    vars(embedding)["forward"] = lambda tokens: look_up(tokens.to(embedding.weight.device)).to(device)
+    return True
 
 
 def _linear(x: torch.Tensor, matrix: _Matrix, bias: torch.Tensor | None) -> torch.Tensor:
     if torch.is_autocast_enabled(x.device.type):
         x = x.to(torch.get_autocast_dtype(x.device.type))
-    product: torch.Tensor
     if torch.compiler.is_compiling():
         # The compiler would merge the two conversions of `_Product`, and keep their result.
-        product = checkpoint(lambda x: x @ matrix(x.dtype).T, x, use_reentrant=False)
+        product: torch.Tensor = checkpoint(lambda x: x @ matrix(x.dtype).T, x, use_reentrant=False)
     else:
         product = _Product.apply(x, matrix)
     return product if bias is None else product + bias.to(x.dtype)

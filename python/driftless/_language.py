@@ -26,7 +26,7 @@ from driftless._steps import Settings, Steps, adamw
 # The flags of a token: it begins a packed sequence, and the loss does not cover it (the sign bit).
 _FIRST = 1 << 30
 _TOKEN = _FIRST - 1
-# The length of a sequence that shares its pass with others, however little memory there is.
+# A length at which sequences share a pass, even if memory is short.
 _SHORT = 16
 
 

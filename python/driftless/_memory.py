@@ -88,12 +88,12 @@ class Budget:
 
     def __init__(self, device: torch.device, given: Mapping[str, int | None] | None = None) -> None:
         self._device, self._gpu = device, _read_gpu(device)
-        self._is_shared = self._gpu.is_shared if self._gpu else device.type == "cpu"
+        self.is_shared = self._gpu.is_shared if self._gpu else device.type == "cpu"
         system, known = psutil.virtual_memory(), {key: one for key, one in (given or {}).items() if one is not None}
         self._limit: float = known.get("limit", math.inf)
         self.target = self.ceiling = self._gpu.usable if self._gpu else math.inf
         self._has_warned = False
-        if self._is_shared:
+        if self.is_shared:
             free = min(known.get("free", math.inf), system.available)
             self.target = min(_SHARE * self._limit, self.held() + free, _resident() + self.target)
             self.ceiling = min(self._limit, system.total)
@@ -102,14 +102,14 @@ class Budget:
     def held(self, on_host: int = 0) -> int:
         """What this process holds of the budget, if it takes `on_host` further bytes of the system's memory."""
         gpu = _read_gpu(self._device)
-        return (gpu.held if gpu else 0) + (_resident() + on_host) * self._is_shared
+        return (gpu.held if gpu else 0) + (_resident() + on_host) * self.is_shared
 
     def require(self, needed: float, on_host: int = 0) -> None:
         """Fails if `needed` is above the ceiling, and warns if it is above the target.
 
         Beside a GPU with memory of its own, the limit covers this process and `on_host` further bytes.
         """
-        if (limited := needed if self._is_shared else _resident() + on_host) > self._limit:
+        if (limited := needed if self.is_shared else _resident() + on_host) > self._limit:
             raise OverLimitError(
                 f"PyTorch needs at least {size_text(limited)} of memory, but the limit leaves it "
                 f"{size_text(self._limit)}; raise `driftless set --memory`"
@@ -128,7 +128,7 @@ class Budget:
             return
         backend = torch.get_device_module(self._device)
         # For MPS, a fraction of 0 means no limit, and one above 1 allows more than Metal recommends.
-        fraction = max(1, most - (_resident() + on_host) * self._is_shared) / self._gpu.total
+        fraction = max(1, most - (_resident() + on_host) * self.is_shared) / self._gpu.total
         if hasattr(backend, "recommended_max_memory"):
             backend.set_per_process_memory_fraction(min(fraction, 2.0))
         elif hasattr(backend, "set_per_process_memory_fraction"):

@@ -12,7 +12,7 @@ import torch
 from torch import nn
 from transformers.modeling_layers import GradientCheckpointingLayer
 
-from driftless._base import avoid_autocast_copies
+from driftless._base import avoid_autocast_copies, move_embedding_to_host
 from driftless._device import fastest_precision
 from driftless._errors import logger
 from driftless._head import Head
@@ -86,19 +86,25 @@ class Steps:
             tensor.grad = torch.zeros_like(tensor)
         self._try_pass(1, min(2, length), 1)
         fixed, trials = budget.held(on_host) + state, Trials(self._try_pass, self._device, length)
-        room, kept_peak = budget.target - fixed, 0.0
-        if (peak := trials.one_sequence(room)) > room:
+        kept, kept_peak, is_moved = 0, 0.0, False
+        if (peak := trials.one_sequence(budget.target - fixed)) > budget.target - fixed:
             if self._model.supports_gradient_checkpointing:
-                kept, kept_peak = trials.longest(peak, self._passes.min_kept, room)
+                kept, kept_peak = trials.longest(peak, self._passes.min_kept, budget.target - fixed)
                 self._recompute_above(0)
             peak = trials.one_sequence(budget.ceiling - fixed)
-            if self._switches:
-                self._recompute_above(kept)
+        if fixed + peak > budget.ceiling and not budget.is_shared:
+            is_moved = move_embedding_to_host(self._model, self._device)
+        if is_moved:
+            fixed = budget.held(on_host) + state
+            peak = trials.one_sequence(budget.ceiling - fixed)
+        if kept:
+            self._recompute_above(kept)
         budget.require(fixed + max(peak, scratch), on_host)
-        tokens, peak = trials.largest(peak, min(self._passes.tokens, batch * length), room)
+        tokens, peak = trials.largest(peak, min(self._passes.tokens, batch * length), budget.target - fixed)
         self._passes.tokens, needed = min(self._passes.tokens, tokens), fixed + max(peak, kept_peak, scratch)
         budget.cap(budget.target if needed <= budget.target else budget.ceiling, on_host)
         passes = f"passes of {tokens} tokens" + f" and {self._recomputation()}" * bool(self._switches)
+        passes += ", and the embedding in the system's memory" * is_moved
         print(f"PyTorch needs up to {size_text(needed)} of memory on {self._device}, with {passes}", flush=True)
 
     def _try_pass(self, count: int, length: int, learned: int) -> None:

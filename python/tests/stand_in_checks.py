@@ -10,6 +10,7 @@ import re
 import pytest
 import torch
 from helpers import command, create
+from peft import LoraConfig, get_peft_model
 from safetensors.torch import save_file
 from test_language import conversations, stated_memory, twin_sessions
 from torch import nn
@@ -18,7 +19,7 @@ from transformers import AutoConfig, AutoModelForCausalLM
 from driftless import DriftlessError, _memory
 from driftless.__main__ import main
 from driftless._language import _prepare
-from driftless._steps import Settings
+from driftless._steps import Settings, Steps
 
 
 @pytest.fixture(autouse=True)
@@ -75,6 +76,21 @@ def test_finetune_fails_clearly_without_memory_and_splits_with_little(folders, p
     printed = capsys.readouterr().out
     before, after = map(float, re.findall(r"validation loss \w+: ([\d.]+)", printed))
     assert after < before and gpu.peak <= min(gpu.free, 1.15 * stated_memory(printed))
+
+
+def test_a_frozen_embedding_moves_to_the_host_if_nothing_else_fits(capsys):
+    sizes = {"hidden_size": 64, "intermediate_size": 64, "num_hidden_layers": 1, "num_attention_heads": 2}
+    base = AutoModelForCausalLM.from_config(AutoConfig.for_model("llama", vocab_size=4096, **sizes))
+    model, tokens = get_peft_model(base, LoraConfig(r=1, init_lora_weights=False)), torch.randint(4096, (1, 9))
+    trained = [one for one in model.parameters() if one.requires_grad]
+    expected = torch.autograd.grad(model(input_ids=tokens, labels=tokens).loss, trained)
+    # The two tables take 2.1 MB, and the logits of a pass 0.4 MB.
+    gpu.reset(free=2_500_000)
+    steps, optimizers = Steps(model.to(NAME), Settings(torch.device(NAME))), [torch.optim.SGD(trained)]
+    steps.fit(_memory.Budget(torch.device(NAME)), optimizers, length=8, batch=1)
+    steps.gradient([(tokens[0, :-1], tokens[0, 1:])], optimizers)
+    torch.testing.assert_close([one.grad.cpu() for one in trained], list(expected))
+    assert "the embedding in the system's memory" in capsys.readouterr().out and gpu.peak <= gpu.free
 
 
 def random_session(rng, folder):
