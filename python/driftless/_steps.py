@@ -66,6 +66,8 @@ class Steps:
         if self.is_compiled:
             # Without a working compiler, the blocks run as they are. Equal blocks are compiled once.
             torch._dynamo.config.suppress_errors = True
+            # The Hub's kernels set and reset a context variable, which would leave recomputed blocks uncompiled.
+            torch._dynamo.config.skip_fwd_side_effects_in_bwd_under_checkpoint = True
             for block in self._blocks:
                 block.compile(dynamic=True)
 

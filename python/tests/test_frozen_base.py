@@ -31,10 +31,12 @@ def gradient_of(model):
     return torch.cat([one.grad.flatten() for one in model.parameters() if one.requires_grad])
 
 
-def compare(model, plain, settings):
+def compare(model, plain, settings, recomputes=False):
     """Returns the bytes that autograd has saved, without the model's own tensors."""
     plain.float()(input_ids=TOKENS, labels=TOKENS).loss.backward()
     steps, saved = Steps(model, settings), []
+    if recomputes:
+        steps._recompute_above(0)
     with torch.autograd.graph.saved_tensors_hooks(lambda one: saved.append(one) or one, lambda one: one):
         # This cancels the loss scale, whose first value overflows.
         steps.loss(TOKENS[:, :-1], TOKENS[:, 1:], learned=4 * int(steps._scaler.get_scale()))
@@ -54,8 +56,10 @@ def test_a_base_of_another_type_is_not_kept_in_float16_too(kind, dtype):
 
 @pytest.mark.long
 @torch.compiler.config.patch(force_disable_caches=True)
-@pytest.mark.parametrize(("bits", "precision"), [(4, "bfloat16"), (8, "bfloat16"), (None, "float16")])
-def test_a_compiled_block_keeps_no_converted_matrix(bits, precision, monkeypatch):
+@pytest.mark.parametrize(
+    ("bits", "precision", "recomputes"), [(4, "bfloat16", False), (8, "bfloat16", True), (None, "float16", False)]
+)
+def test_a_compiled_block_keeps_no_converted_matrix(bits, precision, recomputes, monkeypatch):
     from torch._functorch.aot_autograd import make_boxed_func
     from torch._inductor import compile_fx
 
@@ -72,5 +76,5 @@ def test_a_compiled_block_keeps_no_converted_matrix(bits, precision, monkeypatch
     plain = copy.deepcopy(model)
     for layer in (one for one in list(plain.modules()) if bits and hasattr(one, "lora_A")):
         layer.base_layer = layer.base_layer.widened()
-    assert compare(model, plain, Settings(CPU, precision=precision, compiles=True)) < 0.5 * weights
+    assert compare(model, plain, Settings(CPU, precision=precision, compiles=True), recomputes) < 0.5 * weights
     assert len(graphs) == 2, "the block is one graph in each direction"
