@@ -157,7 +157,8 @@ def test_a_planted_gradient_leaves_its_site_only_as_the_terms_say(folders, sessi
 def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(folders, distance):
     models, modes, rates = [nn.BatchNorm1d(2, momentum=0.5) for _ in range(2)], [], []
     sites = [(model, torch.optim.SGD(model.parameters(), 0.2)) for model in models]
-    peers, batch = open_sites(folders, sites, period=10, epochs=None, stop_at=8 * 60), torch.randn(8, 2)
+    shared, batch = dict(shared_buffers=["running_mean", "running_var"]), torch.randn(8, 2)
+    peers = open_sites(folders, sites, shared, period=10, epochs=None, stop_at=8 * 60, **shared)
     sites[0][1].register_step_post_hook(lambda optimizer, *_: rates.append(optimizer.param_groups[0]["lr"]))
 
     def observed(model):

@@ -14,7 +14,7 @@ from transformers import AutoModelForCausalLM, AutoTokenizer
 
 from driftless.__main__ import main
 
-SCENARIO = 'name = "t"\ntokens = 2000\n[[peers]]\ncount = 1\n'
+SCENARIO = 'name = "t"\ntokens = 2000\n[[peers]]\nrole = "voter"\n'
 NAMES = "README.md LICENSE notes.txt model.json config.json summary.json peers.csv index.html driftless.1 loss.svg"
 
 
@@ -35,7 +35,7 @@ def commands(pretrained, folders, tmp_path, monkeypatch):
     shutil.copytree(pretrained, "base")
     chats = [[{"role": "user", "content": f"{n}?"}, {"role": "assistant", "content": "yes"}] for n in range(20)]
     Path("chats.jsonl").write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in chats))
-    Path("rows.csv").write_text("x,y\n" + "".join(f"{n},{'ab'[n > 50]}\n" for n in range(100)))
+    Path("rows.csv").write_text("x,y\n" + "".join(f"{n % 7},{'ab'[n % 7 > 3]}\n" for n in range(100)))
     Path("t.toml").write_text(SCENARIO)
     assert run("driftless --dir a new chat --from base --data chats.jsonl --lora 4 --stop-at 1 --validation none") == 0
     assert run("driftless --dir a new table --data rows.csv --model linear --stop-at 1") == 0

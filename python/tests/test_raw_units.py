@@ -13,10 +13,10 @@ import driftless
 from driftless import DriftlessError
 
 
-def start_masked(folders, sites, run):
+def start_masked(folders, sites, run, **own):
     options = {"private": True, "secure_aggregation": True, "start_with": 3, "period": 16, "dataset_size": 256}
-    peers = [create(folders[0], *sites[0], **options)]
-    peers += [driftless.join(peers[0].invitation, *sites[at], dir=folders[at]) for at in (1, 2)]
+    peers = [create(folders[0], *sites[0], **options, **own)]
+    peers += [driftless.join(peers[0].invitation, *sites[at], dir=folders[at], **own) for at in (1, 2)]
     return [in_background(run, peers[at], *sites[at], at + 1) for at in range(3)]
 
 
@@ -31,7 +31,8 @@ def test_masked_statistics_are_the_weighted_mean_at_any_scale(folders):
         return model[0].running_var
 
     models = [nn.Sequential(nn.BatchNorm1d(5, momentum=1), nn.Linear(5, 1)) for _ in folders]
-    for site in start_masked(folders, [(model, torch.optim.Adam(model.parameters())) for model in models], run):
+    sites = [(model, torch.optim.Adam(model.parameters())) for model in models]
+    for site in start_masked(folders, sites, run, shared_buffers=["0.running_mean", "0.running_var"]):
         # The sites have 1, 2 and 3 shares of the rows, and 1, 4 and 9 times the variance.
         torch.testing.assert_close(site.result(), 6 * x.var(0), rtol=1e-5, atol=0)
     command(folders[1], "verify")

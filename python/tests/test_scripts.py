@@ -36,7 +36,7 @@ def test_running_statistics_are_the_exact_mean_and_are_exported(folders, tmp_pat
     for model, _ in models:
         model.norm.momentum = 1.0
     sites = {"private": True, "start_with": 2, "equal_weights": True, "dataset_size": 64, "epochs": 20, "period": 10}
-    sites["shared_buffers"] = shared = ["projection"]
+    sites["shared_buffers"] = shared = ["projection"] + ([] if "local_buffers" in options else ["norm.running_mean"])
     creator = create(folders[0], *models[0], **sites, **options)
     peers = [creator, driftless.join(creator.invitation, *models[1], dir=folders[1], shared_buffers=shared)]
     assert torch.equal(models[0][0].first.weight, models[1][0].first.weight)

@@ -72,11 +72,12 @@ def test_what_reaches_another_site_is_what_the_terms_have_named(rules, keywords,
         terms.extend(command(folders[1], "join", peers[0].invitation, "--show-terms")[-1]["disclosures"])
 
     train_sites(folders, model, rows, dict(stop_at=1024, period=4), keywords, show_terms)
-    # An update has 25 weights, padding up to 256 values, 25 gradients and 7 statistics.
+    # One fragment has 25 weights, padding up to 256 values and 25 gradients. The other has 7 statistics.
     updates = received(folders[0], folders[1])
-    parts = {"updates": slice(25), "gradients": slice(256, 281), "statistics": slice(281, 288)}
-    assert all(len(update) == 288 and not any(update[25:256]) for update in updates)
-    seen = {name for name, part in parts.items() if any(any(update[part]) for update in updates)} | {"counts"}
+    parts = {"updates": (281, slice(25)), "gradients": (281, slice(256, 281)), "statistics": (7, slice(7))}
+    assert all(len(update) in (7, 281) and not any(update[25:256]) for update in updates)
+    seen = {name for name, (size, part) in parts.items() if any(any(one[part]) for one in updates if len(one) == size)}
+    seen |= {"counts"}
     audit = command(folders[1], "audit")[-1]
     seen |= {"metrics"} if audit["metrics"] else set()
     named = {one["kind"] for one in terms if one["kind"] != "metrics" or one["least_rows"] <= 50}

@@ -87,6 +87,7 @@ def save_model(folder, family, layout, settings, draw):
     tokens = dict(bos_token="<s>", eos_token="</s>", unk_token="<unk>", pad_token="<unk>", added_tokens_decoder=listed)
     (folder / "tokenizer_config.json").write_text(json.dumps(settings | tokens | {"chat_template": TEMPLATE}))
     sizes = dict(hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=2, head_dim=8)
+    sizes["num_key_value_heads"] = 2
     sizes = dict(n_embd=16, n_layer=1, n_head=2, n_positions=512) if family == "gpt2" else sizes
     config = dict(model_type=family, vocab_size=512, max_position_embeddings=512, eos_token_id=2, pad_token_id=0)
     (folder / "config.json").write_text(json.dumps(config | sizes))

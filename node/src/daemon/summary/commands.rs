@@ -25,8 +25,7 @@ pub(crate) fn selector(data: &Folder, manifest: &Manifest) -> String {
     }
 }
 
-/// The commands for this kind of model. `FILE` stands for a table, unless this site has its own, and `MODEL`
-/// for the base model.
+/// The commands for this kind of model. `FILE` stands for a table, unless this site has its own.
 pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> {
     let (folder, session) = (data.session(manifest.id()), selector(data, manifest));
     let own_table =
@@ -36,7 +35,7 @@ pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> 
     // `python -m driftless finetune` stores these files, and saves its own result as NAME-model or NAME-adapter.
     let commands = if folder.path().join("trainer/companions").is_dir() {
         let has_adapters = folder.path().join("trainer/adapter_names.json").exists();
-        let adapters = if has_adapters { " --adapters MODEL" } else { "" };
+        let adapters = if has_adapters { " --adapters" } else { "" };
         vec![Some(format!("export {session}{adapters} --out {session}-export"))]
     } else if manifest.model.is_external() {
         vec![export]

@@ -99,8 +99,8 @@ fn text_that_is_dropped_empty_or_outside_the_template_is_reported() {
     for (model, record, expected) in [
         (&drops_text, chat(json!(["Q", call])), "leaves text of a message out"),
         (
-            &Model::new(&CALLS.replace("{{ m.content }}", "{{ m.content[:3] }}")),
-            chat(json!(["Question", "A"])),
+            &Model::new(&CALLS.replace("{{ m.content }}", "{{ m.content.split('|')[0] }}")),
+            chat(json!(["Question|more", "A"])),
             "leaves text of",
         ),
         (&drops_text, chat(json!(["Q", other_call, "R", "B"])), "leaves tool calls out"),

@@ -14,6 +14,7 @@ const USUAL: u64 = 256;
 
 /// The pieces of a download, and which of them are here.
 pub(super) struct Pieces {
+    own: PeerKey,
     all: Vec<Vec<Part>>,
     /// Their indices in an order of this peer's own, so that two joiners seldom choose the same at once.
     order: Vec<usize>,
@@ -28,7 +29,7 @@ pub(super) enum Offer<'a> {
     /// What a joiner has.
     Held(&'a DownloadState),
     /// What none of these joiners has or is getting.
-    AllBut(&'a [&'a DownloadState]),
+    AllBut(&'a [(PeerKey, DownloadState)]),
 }
 
 impl Pieces {
@@ -49,7 +50,7 @@ impl Pieces {
         }
         let mut order: Vec<usize> = (0..all.len()).collect();
         order.sort_by_cached_key(|index| Hash::of(&[&own.0[..], &index.to_le_bytes()].concat()));
-        Pieces { held: vec![0; all.len().div_ceil(8)], all, order }
+        Pieces { held: vec![0; all.len().div_ceil(8)], own, all, order }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -80,14 +81,20 @@ impl Pieces {
         let is_offered = |index: usize| match offer {
             Offer::All => true,
             Offer::Held(other) => has(&other.held, index),
-            Offer::AllBut(others) => {
-                !others.iter().any(|other| has(&other.held, index) || other.claimed.contains(&(index as u32)))
-            }
+            Offer::AllBut(others) => !others
+                .iter()
+                .any(|(_, other)| has(&other.held, index) || other.claimed.contains(&(index as u32))),
         };
-        self.order
-            .iter()
-            .copied()
-            .find(|index| !has(&self.held, *index) && is_offered(*index) && !running(*index))
+        let wanted = || {
+            self.order
+                .iter()
+                .copied()
+                .filter(|index| !has(&self.held, *index) && is_offered(*index) && !running(*index))
+        };
+        // The reports are always a little late, so each joiner first takes a share that its key's rank gives it.
+        let others = if let Offer::AllBut(others) = offer { others } else { &[] };
+        let rank = others.iter().filter(|(peer, _)| *peer < self.own).count();
+        wanted().find(|index| index % (others.len() + 1) == rank).or_else(|| wanted().next())
     }
 }
 
@@ -131,7 +138,11 @@ mod tests {
         let (mut pieces, mut other) = (pieces(&[5 << 18]), DownloadState::default());
         (other.held, other.claimed) = (vec![0b00011], vec![2]);
         pieces.mark(0);
-        assert_eq!(pieces.choose(Offer::AllBut(&[&other]), |index| index == 3), Some(4));
+        let choose = |key, running| {
+            pieces.choose(Offer::AllBut(&[(PeerKey([key; 32]), other.clone())]), |index| index == running)
+        };
+        // The lower of the two keys has the even pieces.
+        assert_eq!([choose(0, 9), choose(2, 9), choose(0, 3)], [3, 4, 4].map(Some));
         assert_eq!(pieces.choose(Offer::Held(&other), |_| false), Some(1));
         assert_eq!(pieces.choose(Offer::Held(&other), |index| index == 1), None);
         (1..5).for_each(|index| pieces.mark(index));

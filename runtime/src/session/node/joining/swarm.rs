@@ -79,8 +79,7 @@ impl Swarm<'_> {
             self.open_for(offers.iter().map(|(source, _)| source), &mut dialled);
             offers.extend(members.borrow_and_update().iter().map(|member| (member.clone(), Offer::All)));
             offers.retain(|(source, _)| is_ready(&source.peer));
-            let states: Vec<_> =
-                listed.iter().filter(|(peer, _)| is_ready(peer)).map(|(_, state)| state).collect();
+            let states: Vec<_> = listed.iter().filter(|(peer, _)| is_ready(peer)).cloned().collect();
             let has_member = offers.iter().any(|(_, offer)| matches!(offer, Offer::All));
             // Its first pieces tell the creator's speed.
             match (speeds.needs_creator(), has_member) {
