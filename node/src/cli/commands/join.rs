@@ -153,6 +153,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     if options.terms.show_terms {
         return terms::show(&own, &manifest, &options.terms, options.privacy.budget(), output);
     }
+    if options.base.is_some() && !original::is_needed(manifest.manifest()) {
+        return Err(CommandError::Usage(
+            "--base applies only to a session that begins with a pretrained model's weights".into(),
+        ));
+    }
     let mut shown = None;
     if let Some(costs) = costs {
         output.note(&costs.text());
