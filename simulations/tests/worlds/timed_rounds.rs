@@ -11,7 +11,7 @@ use driftless_sim::random::Random;
 use driftless_sim::scenario::Scenario;
 use driftless_sim::{Lie, Setup, ValueLie, World};
 
-use crate::support::{at, closings, has_event, until, world};
+use crate::support::{at, closings, counted, has_event, until, world};
 
 /// A stand-in with the traffic of `gpt:tiny` and 8 tokens in a step.
 const STAND_IN: &str = "tokens = 400_000\nbatch = 2\n[cost-model]\nparameters = 834_304\nloss = [[0, 5.0]]";
@@ -172,4 +172,23 @@ fn the_first_round_waits_for_a_creator_that_has_resumed_before_the_others_came()
     world.command(at(2_000), 0, Command::Resume);
     until(&mut world, 30_000, |_| false);
     assert_eq!(closings(&world)[0].counted.len(), 2);
+}
+
+#[test]
+fn no_step_is_lost_because_it_spans_several_rounds() {
+    for seconds in [7, 12, 20] {
+        let (step, link) = (1000 * seconds + 300, "up = '1000Mbit'\ndown = '1000Mbit'\nkeep-history = false");
+        let text = format!(
+            "name = 'x'\nmethod = 'auto'\ncommittee = 'elected'\nduration = '10min'\n\
+             session.method.tern-loco = {{ fragments = 1, period = 1 }}\n\
+             session.extensions.timed_rounds.value = {{ steps = 1, time = '500ms' }}\n\
+             cost-model = {{ parameters = 10_000, loss = [[0, 5.0]] }}\n\
+             [[peers]]\nrole = 'voter'\nstep = '1s'\n{link}\n[[peers]]\nrole = 'contributor'\ncount = 2\nstep = '{step}ms'\n{link}"
+        );
+        let mut world = world(Scenario::parse(&text).unwrap().plan().unwrap().setup);
+        until(&mut world, 400_000, |_| false);
+        // Joining, and the step that is under way at the end, may each cost one.
+        let (steps, possible) = (counted(&world, 1).len() as u64, 400_000 / step);
+        assert!(steps + 2 >= possible, "{steps} of {possible} steps of {step} ms");
+    }
 }

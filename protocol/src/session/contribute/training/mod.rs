@@ -119,6 +119,8 @@ pub struct Training {
     used: Positions,
     /// Samples that the engine trains on now.
     in_use: Positions,
+    /// The number of closed slots when those were chosen.
+    chosen_at: Option<u32>,
     leases: Vec<Lease>,
     /// The next ordinal of stream 0 to close.
     closed: u32,
@@ -206,6 +208,7 @@ impl Training {
             step: 0,
             used: Positions::default(),
             in_use: Positions::default(),
+            chosen_at: None,
             leases: Vec::new(),
             closed: 0,
             member: false,

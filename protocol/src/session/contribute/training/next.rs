@@ -316,12 +316,17 @@ impl Training {
         };
         // Prefer samples whose lease lasts until the slot closes. With others the work would be void.
         let next = flights.back().map_or(0, |flight| flight.ordinal + 1).max(self.closed);
-        let lasts = |lease: &&Lease| lease.granted.saturating_add(self.charter.manifest.max_lag) > next;
+        // A slow member's step spans several slots. Its lease must outlast that step, and the wait until it is counted.
+        let (max_lag, spanned) =
+            (self.charter.manifest.max_lag, self.chosen_at.map_or(0, |at| self.closed.saturating_sub(at)));
+        let next =
+            next.saturating_add(if spanned > 2 { spanned.saturating_mul(2).min(max_lag / 2) } else { 0 });
+        let lasts = |lease: &&Lease| lease.granted.saturating_add(max_lag) > next;
         let lasting: Vec<Lease> = self.leases.iter().filter(lasts).copied().collect();
         let unused = Some(free(&lasting)).filter(|unused| unused.len() >= batch);
         let unused = unused.unwrap_or_else(|| free(&self.leases));
         let whole = (unused.len() / batch * batch).min(u64::from(steps) * batch);
-        self.in_use = unused.first(whole);
+        (self.in_use, self.chosen_at) = (unused.first(whole), Some(self.closed));
         (whole > 0).then(|| self.in_use.iter().collect())
     }
 
