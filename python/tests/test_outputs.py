@@ -14,7 +14,10 @@ from transformers import AutoModelForCausalLM, AutoTokenizer
 
 from driftless.__main__ import main
 
-SCENARIO = 'name = "t"\ntokens = 2000\n[[peers]]\nrole = "voter"\n'
+SCENARIO = """name = "t"
+tokens = 200
+cost-model = { parameters = 100, loss = [[0, 5.0]] }
+peers = [{ role = "voter", step = "1s" }]"""
 NAMES = "README.md LICENSE notes.txt model.json config.json summary.json peers.csv index.html driftless.1 loss.svg"
 
 
@@ -87,7 +90,7 @@ def test_no_byte_is_lost_and_no_two_results_share_a_folder(commands):
 
     before = contents("base")
     pages = ["predict table rows.csv --out", "members table --page", "eval table --data rows.csv --page"]
-    for words in [*pages, "audit table --page", "summarize --data rows.csv --out"]:
+    for words in [*pages, "audit table --page", "summarize rows.csv --out"]:
         assert [run(f"driftless --dir a {words} base/{name}") for name in ("model.safetensors", "new.out")] == [1, 0]
     # Its base is an input, even if that is an earlier result.
     assert run("driftless export --dir a chat --adapters first --out first") == 1
