@@ -142,7 +142,7 @@ impl Summary {
         let is_lost =
             count > 0 && held_out().all(|(extent, _)| !extent.is_document && extent.first > context);
         let lost = if is_lost { ", but none of them fits, so there is no validation loss" } else { "" };
-        format!("data: {what}{lost} (`new --validation` changes that)")
+        format!("data: {what}{lost}; see `new --validation`")
     }
 
     fn names_of(&self, wanted: Split) -> String {
