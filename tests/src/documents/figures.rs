@@ -20,14 +20,15 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
     (
         "| Job | {few} peers | {some} peers | {many} peers | Basis {rule} The example above, at {slow} tokens a second | {real} | | | measured {part} model, at \
          {fast} tokens a second | {fast_few} | {fast_some} | | simulated {part} GPUs | {of_few} | {of_some} | {of_many} | simulated {part} LoRA of {large}B \
-         parameters, on {tokens}M tokens | {lora_few} | {lora_some} | | simulated {part} fine-tuning of {small}B parameters, on as many tokens | {full} | |",
+         parameters, on {tokens}M tokens, with every download | {lora} | | | a scale model with real processes, which finish {sooner} times \
+         as soon {part} fine-tuning of {small}B parameters, on as many tokens | {full} | |",
         BENCHMARKS,
         &[
             "| Real processes | {slow} | home | {few} | {real} |",
             "| Simulation | {fast} | home | {few} | {fast_few} |", "| Simulation | {fast} | home | {some} | {fast_some} |",
             "| scaled | {few} | {of_few} | ", "| scaled | {some} | {of_some} | ", "| scaled | {many} | {of_many} | ",
             "a real job of {tokens}M tokens",
-            "LoRA of {large}B at 1,500 tokens a second | {few} | {lora_few} |", "LoRA of {large}B at 1,500 tokens a second | {some} | {lora_some} |",
+            "LoRA of Llama-3.1-{large}B at", "| {sooner} | {lora} | Four peers end",
             "All of {small}B at 10,000 tokens a second | {few} | {full} |",
         ],
     ),
