@@ -74,10 +74,12 @@ impl Training {
             _ => Waiting::Certificate,
         };
         match self.owed_stream(state, waiting) {
-            Some(owed) => {
+            Some(owed) if self.has_update(owed) => {
                 self.bring_forward(owed, self.step);
                 self.next(state)
             }
+            // Its update needs more rows, and the others would wait for it until the deadline.
+            Some(_) => self.train(self.step + 1, state).map_or(Next::Wait(waiting), Next::Work),
             None => Next::Wait(waiting),
         }
     }
@@ -214,7 +216,7 @@ impl Training {
         };
         let owed = |index: &usize| {
             let open = self.open_slot(*index, state).is_some();
-            self.turn(*index, state) < last && self.has_update(*index) && open
+            self.turn(*index, state) < last && self.streams[*index].steps > 0 && open
         };
         (0..self.streams.len()).filter(owed).min_by_key(|index| self.turn(*index, state))
     }
