@@ -5,7 +5,7 @@ import asyncio
 import json
 from pathlib import Path
 
-from .kinds import BATCH, EPSILON, REQUIRED_ROWS, ROWS
+from .kinds import BATCH, EPSILON, MOST_SITES, REQUIRED_ROWS, ROWS
 from .node import Node, Object
 from .session import Session
 from .waiting import expect, tell, until
@@ -87,10 +87,13 @@ async def rows_suffice(session: Session, node: Node) -> None:
     if not session.kind.is_script or "--secure-aggregation" in session.kind.flags:
         return
     # The statistics are a fragment of their own, also in updates that no block has counted.
-    others = [other for other in session.trainers if other is not node]
-    updates = [one for other in others for one in await other.ask("audit") if one.get("bytes") == 4 * ROWS]
-    blobs = [path for one in updates if one["root"] for path in Path(node.name).glob(f"sessions/*/blobs/{one['root']}")]
-    covered = [sum(abs(value) > 0.5 for value in array.array("f", path.read_bytes())) for path in blobs]
+    covered = []
+    for other in (other for other in session.trainers if other is not node):
+        roots = [one["root"] for one in await other.ask("audit") if one.get("bytes") == 4 * MOST_SITES * ROWS]
+        for path in (path for root in roots if root for path in Path(node.name).glob(f"sessions/*/blobs/{root}")):
+            # After a missed round, an update also has the other sites' markers.
+            own = array.array("f", path.read_bytes())[other.number * ROWS :][:ROWS]
+            covered.append(sum(value < -0.5 for value in own))
     expect(bool(covered) or node is not session.creator, f"{node} has stored no markers")
     expect(all(rows >= REQUIRED_ROWS for rows in covered), f"{node} has received updates of {sorted(covered)} rows")
 

@@ -17,6 +17,7 @@ SCRIPT = "--stop-at=100k"
 EPSILON = 8
 # The rows of a script's site, the batch size of all sites, and the rows that they require, which are those of a round.
 ROWS, BATCH, REQUIRED_ROWS = 512, 16, 80
+MOST_SITES = 5
 PLANNED_LINK = "1Mbit"
 ENGINE = "--threads=1 --device=cpu"
 

@@ -13,7 +13,7 @@ from torch.utils.data import TensorDataset
 
 import driftless
 
-from .kinds import ROWS
+from .kinds import MOST_SITES, ROWS
 
 FEATURES, CLASSES = 8, 3
 VALIDATE_EVERY = 5
@@ -48,8 +48,8 @@ def train(number: int, step: float, is_site: bool, words: list[str]) -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(FEATURES, 16), nn.ReLU(), head := nn.Linear(16, CLASSES))
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
-    # Each row has a counter that the sites average, so an update ends with a marker for each row that it covers.
-    markers = torch.zeros(ROWS)
+    # Each row has a counter that the sites average, so an update has a marker for each row that it covers.
+    markers = torch.zeros(MOST_SITES, ROWS)
     model.register_buffer("markers", markers if is_site else None)
     # Each site lacks one class, which is what the drift correction is for.
     dataset, held_out = rows(number, number % CLASSES) if is_site else rows(0), rows(100 + number * is_site)
@@ -59,7 +59,7 @@ def train(number: int, step: float, is_site: bool, words: list[str]) -> None:
         Path(f"n{number}.attached").touch()
         numbered = TensorDataset(*dataset.tensors, torch.arange(ROWS))
         for taken, (features, labels, numbers) in enumerate(peer.batches(numbered), 1):
-            markers[numbers] += 1
+            markers[number, numbers] += 1
             if flip.exists():
                 head.weight.data[0] *= 2.0**32
                 flip.unlink(missing_ok=True)
