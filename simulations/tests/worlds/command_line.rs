@@ -116,7 +116,8 @@ fn a_sweep_resumes_with_the_runs_that_are_missing() {
     let table = std::fs::read_to_string(folder.path().join("s/sweep.csv")).unwrap();
     assert_eq!(table.lines().count(), 5, "{table}");
     assert!(folder.path().join("s/0003/report.html").is_file());
-    // One was cut off while its last file was written.
+    // An earlier release, which kept no record of its files, was cut off while it wrote the last one.
+    std::fs::remove_file(folder.path().join("s/0002/.driftless-files")).unwrap();
     std::fs::write(folder.path().join("s/0002/summary.json"), "{\"event\": \"sum").unwrap();
     let (second, err) = sweep();
     assert!(err.contains("3 of 4 runs are already complete") && err.contains("1 of 1 runs"), "{err}");

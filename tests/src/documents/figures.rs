@@ -21,7 +21,7 @@ const CLAIMS: &[(&str, &str, &[&str])] = &[
         "| Job | {few} peers | {some} peers | {many} peers | Basis {rule} The example above, at {slow} tokens a second | {real} | | | measured {part} model, at \
          {fast} tokens a second | {fast_few} | {fast_some} | | simulated {part} GPUs | {of_few} | {of_some} | {of_many} | simulated {part} LoRA of {large}B \
          parameters, on {tokens}M tokens, with every download | {lora} | | | a scale model with real processes, which finish {sooner} times \
-         as soon {part} fine-tuning of {small}B parameters, on as many tokens | {full} | |",
+         as soon; {part} fine-tuning of {small}B parameters, on as many tokens | {full} | |",
         BENCHMARKS,
         &[
             "| Real processes | {slow} | home | {few} | {real} |",
