@@ -36,7 +36,8 @@ fn open(folder: &Path) -> io::Result<Destination> {
     let has =
         |name: &str, text: &str| fs::read_to_string(folder.join(name)).is_ok_and(|all| all.contains(text));
     let modified = |name: &str| folder.join(name).metadata().and_then(|file| file.modified()).ok();
-    let is_run = has("summary.json", "replicas_identical");
+    // One that was cut off has no whole summary.
+    let is_run = has("summary.json", "replicas_identical") || has("peers.csv", "peer,key,role,region,");
     let has_other_model = has("final-model/config.json", "transformers_version")
         || has("final-model/adapter_config.json", "init_lora_weights");
     let is_own = |name: &str| match name {
