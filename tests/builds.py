@@ -23,6 +23,8 @@ def use_programs(*folders: Path) -> None:
     os.environ.update(PATH=os.pathsep.join([*map(str, folders), os.environ["PATH"]]), DRIFTLESS_IS_BUILT="1")
     # No check may open a port on this machine's real router.
     os.environ["DRIFTLESS_NO_UPNP"] = "1"
+    # Many container images set this, and then every Python process would compile PyTorch's modules again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
 def cargo(verb: str, *words: str) -> list[str]:
