@@ -177,12 +177,13 @@ fn size(folder: &Path) -> u64 {
         .sum()
 }
 
-/// The session has one member, since a second one makes each block cost six times as much CPU time.
+/// The session has one member, since a second one makes each block cost six times as much CPU time. Its rules are the last
+/// whose blocks are not paced, under which the same chain would take hours.
 fn disk(heights: u64) -> Result<bool, Failure> {
     let internet = Internet::build()?;
     let link = internet.link(Families::V4)?;
     let user = Person::at(&link.end);
-    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "--forever");
+    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "--forever --rules 6");
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
         while user.height() < height {
