@@ -64,6 +64,7 @@ kernels! {
     EPILOGUE_SUM: "epilogue_sum.wgsl",
     EPILOGUE_SWIGLU: "epilogue_swiglu.wgsl",
     EPILOGUE_SWIGLU_BACKWARD: "epilogue_swiglu_backward.wgsl",
+    GATHER_ROWS: "gather_rows.wgsl",
     GELU: "gelu.wgsl",
     HEADS: "heads.wgsl",
     HEADS_BACKWARD: "heads_backward.wgsl",

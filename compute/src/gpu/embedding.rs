@@ -29,6 +29,8 @@ pub(crate) struct Slice<'a> {
 #[derive(Debug)]
 pub(crate) struct Inputs {
     rows: usize,
+    /// The number of rows that have a target.
+    pub learned: usize,
     numbers: Vec<u32>,
     array: Array,
 }
@@ -36,8 +38,8 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// Allocates space for `rows` tokens and their targets.
     pub(crate) fn new(gpu: &Gpu, rows: usize) -> Inputs {
-        let numbers = vec![0; 7 * Inputs::part(rows)];
-        Inputs { rows, array: gpu.array("inputs", numbers.len()), numbers }
+        let numbers = vec![0; 9 * Inputs::part(rows)];
+        Inputs { rows, learned: rows, array: gpu.array("inputs", numbers.len()), numbers }
     }
 
     fn part(rows: usize) -> usize {
@@ -48,11 +50,12 @@ impl Inputs {
     /// target.
     pub(crate) fn write(&mut self, gpu: &Gpu, batch: &[u32], context: usize) {
         let mut parts = self.numbers.chunks_exact_mut(Inputs::part(self.rows));
-        let [tokens, targets, _, _, firsts, begins, ends] =
-            [(); 7].map(|()| parts.next().unwrap_or_default());
+        let [tokens, targets, _, _, firsts, begins, ends, learned_rows, places] =
+            [(); 9].map(|()| parts.next().unwrap_or_default());
         tokens.fill(0);
-        targets.fill(NO_TARGET);
+        [&mut *targets, &mut *learned_rows, &mut *places].into_iter().for_each(|part| part.fill(NO_TARGET));
         ends.fill(0);
+        self.learned = 0;
         firsts.iter_mut().enumerate().for_each(|(row, first)| *first = (row % context) as u32);
         let mut count = 0;
         for (text, offset) in batch.chunks_exact(context + 1).zip((0..).step_by(context)) {
@@ -62,9 +65,13 @@ impl Inputs {
                 count += 1;
                 for position in sequence.clone() {
                     tokens[offset + position] = text[position] & TOKEN;
-                    // A masked target is outside the vocabulary, so the kernel ignores it.
-                    targets[offset + position] = text[position + 1];
                     firsts[offset + position] = sequence.start as u32;
+                    if flags::is_learned(text[position + 1]) {
+                        (targets[self.learned], learned_rows[self.learned]) =
+                            (text[position + 1], (offset + position) as u32);
+                        places[offset + position] = self.learned as u32;
+                        self.learned += 1;
+                    }
                 }
             }
         }
@@ -97,9 +104,14 @@ impl Inputs {
         self.array.part(0, self.rows)
     }
 
-    /// The targets of some rows, from a multiple of [`Array::ALIGNMENT`] on.
+    /// The targets of some of the learned rows, from a multiple of [`Array::ALIGNMENT`] on.
     pub(crate) fn targets_of(&self, first: usize, rows: usize) -> View<'_> {
         self.array.part(Inputs::part(self.rows) + first, rows)
+    }
+
+    /// The rows that have a target, and each row's place among them.
+    pub(crate) fn learned_rows(&self) -> [View<'_>; 2] {
+        [7, 8].map(|index| self.array.part(index * Inputs::part(self.rows), self.rows))
     }
 
     fn order(&self) -> View<'_> {

@@ -138,14 +138,18 @@ impl GpuEngine {
 
     /// The dispatches of a training step whose samples fit into one pass.
     pub(super) fn step(&self) -> impl Iterator<Item = &Dispatch> {
-        let Passes { forward, backward, .. } = &self.passes;
-        forward.iter().chain(backward).chain(&self.update)
+        self.pass(&self.passes.backward).chain(&self.update)
+    }
+
+    /// The forward pass and then the `rest`, without the blocks of the head that the samples which were sent last do not need.
+    fn pass<'a>(&'a self, rest: &'a [Dispatch]) -> impl Iterator<Item = &'a Dispatch> + Clone {
+        let learned = if let Samples::Texts(texts) = &self.samples { texts.inputs.learned } else { 0 };
+        self.passes.forward.iter().chain(rest).filter(move |dispatch| dispatch.least_rows <= learned)
     }
 
     /// The dispatches of a training step with all its passes, for timing.
     pub(super) fn whole_step(&self) -> impl Iterator<Item = &Dispatch> {
-        let Passes { forward, backward, .. } = &self.passes;
-        let pass = forward.iter().chain(backward).chain(self.parts.iter().flat_map(|parts| &parts.add));
+        let pass = self.pass(&self.passes.backward).chain(self.parts.iter().flat_map(|parts| &parts.add));
         std::iter::repeat_n(pass, self.options.batch.div_ceil(self.sequences)).flatten().chain(&self.update)
     }
 
@@ -204,9 +208,8 @@ impl GpuEngine {
         }
         for (index, part) in self.split(batch, self.options.batch).enumerate() {
             self.send(part);
-            let Passes { forward, backward, .. } = &self.passes;
             let sums = self.parts.iter().flat_map(|parts| if index == 0 { &parts.put } else { &parts.add });
-            self.gpu.run(forward.iter().chain(backward).chain(sums));
+            self.gpu.run(self.pass(&self.passes.backward).chain(sums));
         }
         self.gpu.run(&self.update)
     }

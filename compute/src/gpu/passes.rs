@@ -39,7 +39,7 @@ pub(super) struct Passes {
     pub score: Vec<Dispatch>,
     /// Computes each row's loss and all gradients, after `forward`. It is empty on a forward-only engine.
     pub backward: Vec<Dispatch>,
-    /// Each row's loss (R), after a pass.
+    /// The loss of each learned row, and then zeros (R), after a pass.
     pub nats: Array,
 }
 

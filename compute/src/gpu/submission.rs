@@ -16,6 +16,8 @@ pub(crate) struct Dispatch {
     pub name: &'static str,
     /// The floating-point operations of a matrix product or of attention.
     pub flops: f64,
+    /// A pass needs it only if it has at least this many learned rows.
+    pub least_rows: usize,
     parts: Vec<Part>,
 }
 
@@ -64,7 +66,7 @@ impl Gpu {
         };
         let bound: Vec<_> = (0..).zip(buffers).map(entry).collect();
         if self.has_placeholders() {
-            return Dispatch { name: kernel.name, flops: 0.0, parts: Vec::new() };
+            return Dispatch { name: kernel.name, flops: 0.0, least_rows: 0, parts: Vec::new() };
         }
         let pipeline = self.pipeline(kernel);
         let entries: Vec<_> = bound
@@ -80,7 +82,7 @@ impl Gpu {
             entries: &entries,
         });
         let parts = vec![Part { pipeline, bindings, flops: 0.0, origin: None, groups }];
-        Dispatch { name: kernel.name, flops: 0.0, parts }
+        Dispatch { name: kernel.name, flops: 0.0, least_rows: 0, parts }
     }
 
     /// As [`Gpu::dispatch`], in as many parts as `flops` operations need. The kernel adds `first_group()` to its
@@ -107,7 +109,12 @@ impl Gpu {
             ..whole.parts[0].clone()
         };
         let most = if is_whole { u32::MAX } else { (count(groups) * self.most_flops / flops) as u32 };
-        Dispatch { name: kernel.name, flops, parts: boxes(groups, most).into_iter().map(part).collect() }
+        Dispatch {
+            name: kernel.name,
+            flops,
+            least_rows: 0,
+            parts: boxes(groups, most).into_iter().map(part).collect(),
+        }
     }
 
     fn origin(&self, pipeline: &wgpu::ComputePipeline, origin: [u32; 3]) -> wgpu::BindGroup {

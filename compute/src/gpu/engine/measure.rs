@@ -18,7 +18,7 @@ impl GpuEngine {
         for part in self.split(batch, samples) {
             self.send(part);
             self.outcomes.begin(&self.gpu, &Numbers::of_gradient(share));
-            self.gpu.run(self.passes.forward.iter().chain(&self.passes.backward));
+            self.gpu.run(self.pass(&self.passes.backward));
             self.copy_out(&self.gradients, all.clone(), &mut part_of)?;
             reduce::add(into, &part_of);
             nats += self.read_nats()?;
@@ -53,7 +53,7 @@ impl GpuEngine {
         let mut total = Score::default();
         for part in self.split(batch, samples) {
             self.send(part);
-            self.gpu.run(self.passes.forward.iter().chain(&self.passes.score));
+            self.gpu.run(self.pass(&self.passes.score));
             total = total + self.read_score()?;
         }
         Ok(Score { predictions: batch.learned(self.shape()) as u64, ..total })

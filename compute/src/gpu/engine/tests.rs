@@ -179,6 +179,31 @@ fn a_table_of_tokens_is_bound_in_slices_where_it_is_too_large() {
     GpuEngine::in_parts(&gpu, gpt2, options, 2, Keep::Everything).unwrap();
 }
 
+/// The head has blocks of 64 rows here. Passes with many learned rows come before those with few, whose results they must not change.
+#[test]
+fn the_head_skips_the_rows_that_are_not_learned() {
+    use crate::data::chats::UNLEARNED;
+    let (small, options) =
+        (gpu().binding(64 * 32 * 4), EngineOptions { threads: 1, batch: 8, optimizer: Optimizer::default() });
+    let (mut cpu, mut there) = engines(&small, GPT.into(), options, 3.0);
+    let (n, mut dispatches) = (Shape::from(GPT).parameter_count(), Vec::new());
+    for every in [1, 2, 16] {
+        let mask = |(place, token): (usize, u32)| if place % every == 0 { token } else { token | UNLEARNED };
+        let tokens: Vec<u32> = texts(7, 8).into_iter().enumerate().map(mask).collect();
+        let (mut expected, mut found) = (vec![0.0; n], vec![0.0; n]);
+        let loss = cpu.gradient(Batch::Tokens(&tokens), &mut expected).unwrap();
+        assert_close(
+            &[there.gradient(Batch::Tokens(&tokens), &mut found).unwrap()],
+            &[loss],
+            TOLERANCE,
+            "loss",
+        );
+        crate::cpu::tuning_tests::assert_near(&found, &expected, "gradient");
+        dispatches.push(there.dispatches());
+    }
+    assert!(dispatches[2] < dispatches[0], "{dispatches:?}");
+}
+
 /// Also of the digits.
 #[test]
 fn mlps_have_the_loss_and_the_gradient_of_the_cpu_engine() {
@@ -269,7 +294,7 @@ fn kernels_are_valid_and_few() {
         gpu.check().unwrap();
         assert_eq!(engine.allocated(), made, "memory of the device after the engine is made");
         // Muon's part grows with the shapes of matrices, not with the layers: GPTs have three, this Llama four. An oblong one takes 21 dispatches.
-        let most = 19 * 12 + 13 + if optimizer.muon().is_some() { 4 * 21 } else { 0 };
+        let most = 19 * 12 + 15 + if optimizer.muon().is_some() { 4 * 21 } else { 0 };
         assert!(engine.dispatches() <= most, "{}", engine.dispatches());
     }
     for shape in shapes {

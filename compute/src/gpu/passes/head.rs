@@ -4,9 +4,10 @@ use super::{PassBuilder, Values};
 use crate::gpu::cross_entropy::CrossEntropy;
 use crate::gpu::embedding::{Embedding, Slice};
 use crate::gpu::epilogue::Epilogue;
+use crate::gpu::kernel::in_a_row;
 use crate::gpu::matmul::Product;
 use crate::gpu::places::Positions;
-use crate::gpu::{Array, Dispatch, View};
+use crate::gpu::{Array, Dispatch, Kernel, View};
 use std::ops::Range;
 
 /// Logits that are in memory at once, in bytes: a large vocabulary's head runs in several parts.
@@ -21,12 +22,16 @@ impl PassBuilder<'_> {
             .clamp(Array::ALIGNMENT, self.rows().max(Array::ALIGNMENT))
     }
 
-    /// Runs the head in blocks of rows and slices of the vocabulary. It computes the losses and, with `gradient`, the
+    /// Runs the head on the learned rows, in blocks of rows and slices of the vocabulary. It computes the losses and, with `gradient`, the
     /// gradients of the head's matrix and of the last norm's output, in `narrow`.
     pub(super) fn head(&self, values: &Values, gradient: bool) -> Vec<Dispatch> {
         let (gpu, c, vocabulary) = (self.gpu, self.places.width, self.places.vocabulary);
-        let (table, normed) = (self.places.head, &values.stages[2 * self.layers()].normed);
-        let (added, mut dispatches) = (self.token_rows().map(|rows| rows.places.head), Vec::new());
+        let (table, added) = (self.places.head, self.token_rows().map(|rows| rows.places.head));
+        // The backward pass does not need these two buffers before the head is done.
+        let (normed, normed_gradient) = (&values.running, &values.wide);
+        let [learned_rows, places] = self.inputs.learned_rows();
+        let mut dispatches =
+            vec![self.gather(learned_rows, &values.stages[2 * self.layers()].normed, normed)];
         // A frozen table is widened again only if another slice has taken its place.
         let mut latest: Option<Slice<'_>> = None;
         let mut weights_of = |tokens: &Range<usize>, before: &mut Vec<Dispatch>| {
@@ -34,7 +39,7 @@ impl PassBuilder<'_> {
             latest.get_or_insert_with(|| self.table(table, added, tokens.clone(), before)).rows
         };
         for first in (0..self.rows()).step_by(self.head_rows()) {
-            let rows = self.head_rows().min(self.rows() - first);
+            let (rows, before) = (self.head_rows().min(self.rows() - first), dispatches.len());
             let normed = normed.part(first * c, rows * c);
             let (targets, nats) = (self.inputs.targets_of(first, rows), values.nats.part(first, rows));
             let logits_of = |slice: &Range<usize>| values.logits.part(rows * slice.start, rows * slice.len());
@@ -45,10 +50,11 @@ impl PassBuilder<'_> {
             }
             let cross_entropy = CrossEntropy { rows, vocabulary, slice: self.places.slice(gpu) };
             let logits = logits_of(&(0..self.places.columns()));
+            let losses = dispatches.len();
             dispatches.push(cross_entropy.dispatch(gpu, logits, targets, nats, self.numbers, gradient));
             for slice in self.slices().filter(|_| gradient) {
                 let (logits, place) = (logits_of(&slice), table.rows(&slice, c));
-                let into = part_of_sum(slice.start == 0, values.narrow.part(first * c, rows * c));
+                let into = part_of_sum(slice.start == 0, normed_gradient.part(first * c, rows * c));
                 let product = Product::new(rows, c, slice.len());
                 let table = weights_of(&slice, &mut dispatches);
                 dispatches.push(product.dispatch(gpu, logits, table, into));
@@ -69,8 +75,24 @@ impl PassBuilder<'_> {
                     self.gradients,
                 ));
             }
+            // The first block and the losses always run, because they replace those of the previous pass.
+            let least_rows = if first == 0 { 0 } else { first + 1 };
+            dispatches[before..].iter_mut().for_each(|dispatch| dispatch.least_rows = least_rows);
+            dispatches[losses].least_rows = 0;
         }
+        dispatches.extend(gradient.then(|| self.gather(places, normed_gradient, &values.narrow)));
         dispatches
+    }
+
+    /// Each row of `into` becomes the row of `source` that `indices` names, or zeros.
+    fn gather(&self, indices: View<'_>, source: &Array, into: &Array) -> Dispatch {
+        let (rows, vectors) = (self.rows(), self.places.width / 4);
+        let [source, into] = [source, into].map(|array| array.part(0, 4 * rows * vectors));
+        let kernel = Kernel::new("gather rows", &[driftless_shaders::GATHER_ROWS])
+            .with("ROWS", rows)
+            .with("VECTORS", vectors)
+            .with_stored("source", source);
+        self.gpu.dispatch(&kernel, &[indices, source, into], in_a_row((rows * vectors).div_ceil(256)))
     }
 
     /// The gradients of the tables, and of all norms' parameters.

@@ -53,7 +53,7 @@ pub(super) struct Values {
     pub wide: Array,
     /// (R, C or H D): the gradient of a norm's output, or of attention's.
     pub narrow: Array,
-    /// (R, C): the gradient of the residual stream.
+    /// (R, C): the head's input, and then the gradient of the residual stream.
     pub running: Array,
     /// (R, r): the values between a LoRA adapter's two matrices, or their gradient.
     pub low: Array,
@@ -78,9 +78,9 @@ impl PassBuilder<'_> {
             blocks: self.block_values(),
             angles: self.angles(),
             still: self.still(),
-            wide: backward("wide", r * widest.unwrap_or(0)),
+            wide: backward("wide", r * widest.unwrap_or(0).max(c)),
             narrow: backward("narrow", r * c.max(self.places.heads * self.places.depth)),
-            running: backward("running", r * c),
+            running: array("running", r * c),
             low: backward("low", r * self.base.map_or(0, |base| base.rank)),
             logits: array("logits", self.head_rows() * self.places.columns()),
             nats: array("nats", r),
