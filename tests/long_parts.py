@@ -145,6 +145,10 @@ METHODS = {
 REAL_SPEED = "--model=gpt:tiny --tokens-per-second=10000 --seeds=1 --tuning-halvings=5"
 # Each model of simulations/models is fine-tuned on the text of the other.
 BASES = {"": ("--from=models/dictionary", PYTHON_MANUAL), "-second": ("--from=models/manual --seeds=1", DICTIONARY)}
+UNEQUAL_JOBS = {
+    "lora": ("--from=models/dictionary --job=lora-8b", PYTHON_MANUAL),
+    "scratch": ("--model=llama:2-2-32-32 --tokens-per-second=2000 --tuning-halvings=2", DICTIONARY),
+}
 WORTH = {
     "readme/alone-16": Part(
         "One machine trains the README's example, as the baseline of `readme/crowd`.", readme_worth.alone
@@ -160,6 +164,11 @@ WORTH = {
         f"worth-tuning/{job}-{peers}{suffix}": stored(f"{base} --job={job} --peers={peers}", text)
         for job, peers in (("lora-8b", 4), ("lora-8b", 16), ("full-0.6b", 4))
         for suffix, (base, text) in BASES.items()
+    },
+    **{
+        f"unequal/{job}-{name}": stored(f"{options} --speeds={speeds}", text)
+        for job, (options, text) in UNEQUAL_JOBS.items()
+        for name, speeds in (("four", "1,0.5,0.35,0.2"), ("eight", "1" + ",0.15" * 7))
     },
     "whole-job": Part(
         "Four real nodes finish a scale model of a LoRA job twice as fast as one, and within 25% of their plan.",

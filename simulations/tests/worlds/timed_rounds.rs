@@ -88,6 +88,16 @@ fn slow_members_and_a_slow_creator_do_not_lengthen_the_rounds_of_fast_ones() {
     }
 }
 
+#[test]
+fn the_fastest_member_sets_the_rounds_although_slow_ones_do_most_of_the_work() {
+    let rounds = |slow: usize| {
+        let peers: Vec<_> = [(300, 0)].into_iter().chain(vec![(2000, 0); slow]).collect();
+        rates(&mut world(setup(STAND_IN, 20, &peers)), 30, 90).1
+    };
+    let (six, seven) = (rounds(6), rounds(7));
+    assert!(seven >= six / 1.25, "{seven} rounds a second with seven slow members, and {six} with six");
+}
+
 /// A joiner fetched one block per round trip, while the creator made more.
 #[test]
 fn a_late_joiner_is_counted_within_15_seconds() {

@@ -13,6 +13,8 @@ const LONE_ROUND: Span = Span::seconds(2);
 const FEW_MEMBERS: u32 = 4;
 /// A lone member's step holds up a newcomer, which may be much faster, no longer than a step of this length would.
 const STEP_BESIDE_NEWCOMER: Span = Span::millis(500);
+/// A member is fast if it has this share of the fastest one's speed, so that the noise of measurements changes nothing.
+const FAST: f32 = 0.8;
 /// Speeds are counted per this time.
 const UNIT: Span = Span::seconds(1000);
 
@@ -21,12 +23,14 @@ const UNIT: Span = Span::seconds(1000);
 pub(in crate::session) struct Speeds {
     /// The batches that all of them train per [`UNIT`].
     pub total: u64,
-    /// The batches of the typical member: half of the work is done by members that are at least as fast.
+    /// The batches of the typical member, which is the median by work of the fast ones.
     typical: u64,
     /// See [`Speeds::effective_members`].
     effective: f32,
     /// The time of the typical member's step.
     pub step: Span,
+    /// Whether any member is not fast.
+    are_unequal: bool,
     /// Whether an invited member's speed is still unknown.
     has_newcomer: bool,
 }
@@ -38,10 +42,14 @@ impl Speeds {
         control: &ControlPage,
         own: Option<(PeerKey, u32)>,
     ) -> Speeds {
+        let is_recent = |member: &&Member| member.missed[0] <= MAX_MISSED;
+        let pace = control.members.iter().filter(is_recent).map(|member| member.speed).max().unwrap_or(0);
+        // A round may be as short as the fastest member's step, so a slow one misses some while it takes its own.
+        let spanned = |member: &Member| (pace / member.speed.max(1)).saturating_sub(1);
         let speed = |member: &Member| match own {
             // In the first round nothing is certified, and the own speed is the best guess for all.
             Some((me, speed)) if member.key == me || control.closed[0] == 0 => speed,
-            _ if member.missed[0] > MAX_MISSED => 0,
+            _ if u32::from(member.missed[0]).saturating_sub(spanned(member)) > MAX_MISSED.into() => 0,
             _ => member.speed,
         };
         let members = control
@@ -55,10 +63,13 @@ impl Speeds {
             let cap = 2 * members[(members.len() - 1) / 2].0;
             members.iter_mut().for_each(|(steps, _)| *steps = cap.min(*steps));
         }
-        let (total, mut sum) = (members.iter().map(|(steps, ranks)| steps * ranks).sum::<u64>(), 0);
-        let typical = members.iter().find(|(steps, ranks)| {
+        let work = |members: &[(u64, u64)]| members.iter().map(|(steps, ranks)| steps * ranks).sum::<u64>();
+        let least = FAST * members.last().map_or(0, |(steps, _)| *steps) as f32;
+        let fast = &members[members.partition_point(|(steps, _)| (*steps as f32) < least)..];
+        let (total, half, mut sum) = (work(&members), work(fast) / 2, 0);
+        let typical = fast.iter().find(|(steps, ranks)| {
             sum += steps * ranks;
-            sum > total / 2
+            sum > half
         });
         let squares: f64 =
             members.iter().map(|(steps, ranks)| (steps * ranks) as f64).map(|work| work * work).sum();
@@ -68,6 +79,7 @@ impl Speeds {
             typical: steps * ranks,
             effective: (total as f64 * total as f64 / squares) as f32,
             step: Span(UNIT.0 / steps),
+            are_unequal: fast.len() < members.len(),
             has_newcomer: has_newcomer(charter, control),
         })
     }
@@ -75,6 +87,20 @@ impl Speeds {
     /// The number of typical members that would do the same work; at least 1.
     pub(in crate::session) fn members(&self) -> u32 {
         ((self.total + self.typical / 2) / self.typical.max(1)).max(1) as u32
+    }
+
+    /// The number of equal members whose learning rates suit a member that trains this many batches per [`UNIT`].
+    ///
+    /// The best rate falls with the root of a member's steps, so the crowd is counted in members of its own speed. That makes up for
+    /// a slow member's short updates, which the mean also gives little weight. Since that lengthens the mean, all rates are multiplied
+    /// by the mean speed at which a token is trained, as a share of the typical one.
+    pub(in crate::session) fn members_for(&self, own: u64) -> f32 {
+        if !self.are_unequal || own == 0 {
+            return self.members() as f32;
+        }
+        let share = (self.total as f32 / self.typical as f32 / self.effective).min(1.0);
+        // It is rounded, so that it seldom changes.
+        (8.0 * share * share * self.total as f32 / own as f32).round().max(4.0) / 8.0
     }
 
     /// The effective sample size of the speeds: the square of their sum, divided by the sum of their squares. The weighted mean of the
@@ -123,4 +149,33 @@ impl Speeds {
 fn has_newcomer(charter: &Charter, control: &ControlPage) -> bool {
     let is_new = |member: &Member| member.joined > 0 && member.speed == 0 && member.missed[0] <= MAX_MISSED;
     charter.features.full_weights && control.members.iter().any(is_new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn speeds(all: &[u64]) -> Speeds {
+        let (total, squares) = (all.iter().sum::<u64>(), all.iter().map(|speed| speed * speed).sum::<u64>());
+        let (typical, effective) = (all[0], (total * total) as f32 / squares as f32);
+        Speeds {
+            total,
+            typical,
+            effective,
+            are_unequal: all.iter().any(|speed| *speed < typical),
+            ..Speeds::default()
+        }
+    }
+
+    /// With speeds of 1, 0.5 and 0.5, a token is trained at a mean speed of 0.75, and the crowd is 2 or 4 members.
+    #[test]
+    fn a_member_counts_the_crowd_in_members_of_its_own_speed() {
+        assert_eq!([100, 50].map(|own| speeds(&[100, 50, 50]).members_for(own)), [1.125, 2.25]);
+        assert_eq!(speeds(&[100; 3]).members_for(100), 3.0);
+    }
+
+    #[test]
+    fn members_that_do_next_to_nothing_leave_the_fast_one_its_rates() {
+        assert_eq!(speeds(&[10_000, 1, 1, 1, 1, 1, 1, 1]).members_for(10_000), 1.0);
+    }
 }

@@ -280,13 +280,15 @@ impl Training {
         Some(Work::Train { samples, progress })
     }
 
-    /// The factor by which the learning rates follow the number of members. A slow one counts as a fraction of a member.
+    /// The factor by which the learning rates follow the members and their speeds.
     fn crowd_factor(&self) -> f32 {
         let features = &self.charter.features;
         let all = self.contributors as f32;
         let [members, effective] = match features.growing_leases {
             true => {
-                [self.speeds.members() as f32, self.speeds.effective_members()].map(|count| count.min(all))
+                // No speed that others claim can raise the rates above those of as many equal members.
+                let members = self.speeds.members_for(u64::from(self.speed()) * self.batches_per_step());
+                [members, self.speeds.effective_members()].map(|count| count.min(all))
             }
             false => [all; 2],
         };

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use super::crowd::Planned;
 use super::job::{self, Job};
 use super::single::{COOLDOWNS, Offsets, RATE_FACTOR};
-use super::task::{HOME_KILOBITS, Task, sample, with_values};
+use super::task::{HOME_KILOBITS, Members, Task, sample, with_values};
 use crate::commands::CommandError;
 use crate::scenario::{Plan, Scenario};
 use crate::setup::Setup;
@@ -61,6 +61,7 @@ pub(super) struct FineTuning {
     real: Preset,
     /// A real peer's tokens per second.
     speed: f64,
+    members: Members,
     /// The simulated model's width, and its trained parameters as a share of the real job's.
     width: f64,
     scale: f64,
@@ -80,6 +81,7 @@ impl FineTuning {
         data: &Path,
         speed: Option<u32>,
         options: &Options,
+        members: Members,
     ) -> Result<FineTuning, CommandError> {
         let Options { job, batch, million_tokens, .. } = *options;
         let lora = job.simulated_rank().map_or(String::new(), |rank| format!("lora = {rank}\n"));
@@ -103,7 +105,7 @@ impl FineTuning {
         };
         let scale = model.parameters() as f64 / real.model.parameters() as f64;
         let speed = speed.unwrap_or(job.tokens_per_second()).into();
-        let task = FineTuning { options: options.clone(), fields, text, real, speed, width, scale };
+        let task = FineTuning { options: options.clone(), fields, text, real, speed, members, width, scale };
         let text = sampled(task.tokens() * tokenizer.map_or(1, |_| TOKEN_BYTES) * 7 / 5)?;
         Ok(FineTuning { text, ..task })
     }
@@ -167,7 +169,8 @@ impl Task for FineTuning {
         let [real, simulated] = self.step_tokens();
         let (speed, [up, down]) =
             (self.speed * simulated as f64 / real as f64, HOME_KILOBITS.map(|rate| rate * self.scale));
-        let groups = [(1, "voter", 0), (peers - 1, "candidate", 60)].map(|(count, role, start)| {
+        let groups = self.members.groups(peers).into_iter().enumerate().map(|(index, (count, share))| {
+            let ((role, start), speed) = (if index == 0 { ("voter", 0) } else { ("candidate", 60) }, share * speed);
             format!(
                 "[[peers]]\ncount = {count}\nrole = '{role}'\nstart = '{start}s'\ntokens-per-second = {speed:?}\n\
                  up = '{up:.3}kbit'\ndown = '{down:.3}kbit'\nkeep-history = false\n"
@@ -177,8 +180,10 @@ impl Task for FineTuning {
         if !of_scenario().all(|value| value.starts_with("peers.") || value.starts_with("network.")) {
             return Err("with --from, --set takes only the fields of session, peers and network".into());
         }
-        let mut plan =
-            plan(&with_values(self.scenario(self.tokens(), rate, seed, &groups.concat()), of_scenario())?)?;
+        let mut plan = plan(&with_values(
+            self.scenario(self.tokens(), rate, seed, &groups.collect::<String>()),
+            of_scenario(),
+        )?)?;
 
         let mut coming = ExpectedPeers::default();
         (coming.count, coming.tokens_per_second) = (Some(peers as u32), Some(self.speed));
@@ -186,12 +191,13 @@ impl Task for FineTuning {
         let expected = if forecast { coming } else { ExpectedPeers::default() };
         let settings =
             job::decide(&self.real, &plan.setup.manifest, expected).map_err(|error| error.to_string())?;
-        let estimate = Some(settings.estimate(&coming).worth.machines);
+        let estimate = self.members.are_equal().then(|| settings.estimate(&coming).worth.machines);
         adopt(&mut plan.setup, settings.manifest, values).map_err(|error| error.to_string())?;
         let row = format!(
-            "{peers} peers at {} tokens/s{}, {million_tokens}M tokens, {validation_windows} windows",
+            "{peers} peers at {} tokens/s{}, {million_tokens}M tokens, {validation_windows} windows{}",
             self.speed,
-            if forecast { " as forecast" } else { "" }
+            if forecast { " as forecast" } else { "" },
+            self.members
         );
         Ok(Planned { plan, row, model: format!("{job:?}"), speed, estimate, counts_all_peers: true })
     }

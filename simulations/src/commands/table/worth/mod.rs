@@ -27,7 +27,7 @@ use crowd::Crowd;
 use fine_tuning::FineTuning;
 use scratch::{Links, RealSpeed, Scratch, fastest_speed};
 use single::{Curve, Offsets};
-use task::Task;
+use task::{Members, Task};
 
 /// How far the planner's estimate may be from a measurement.
 const ESTIMATE: f64 = 0.25;
@@ -65,6 +65,10 @@ pub struct Arguments {
     /// With --tokens-per-second, make a quarter of the peers this many times as fast as the others, with the same sum of speeds
     #[arg(long, value_name = "FACTOR", requires = "tokens_per_second", value_parser = clap::value_parser!(u32).range(1..=1000))]
     spread: Option<u32>,
+    /// Measure one crowd whose members have these relative speeds, the creator's first, such as 1,0.5,0.2. The fastest has the
+    /// usual speed
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["peers", "spread", "rough", "fast_lines"], value_parser = relative_speed)]
+    speeds: Vec<f64>,
     #[command(flatten)]
     fine_tuning: fine_tuning::Options,
     /// Set a field of the crowd's scenario, such as period=50; may be repeated
@@ -105,12 +109,31 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
     CommandError::Failed(format!("{}: {error}", path.display()))
 }
 
+fn relative_speed(text: &str) -> Result<f64, &'static str> {
+    text.parse()
+        .ok()
+        .filter(|speed| (0.01..=100.0).contains(speed))
+        .ok_or("expected a number from 0.01 to 100")
+}
+
+impl Arguments {
+    /// The sizes of the crowds.
+    fn sizes(&self) -> Result<Vec<u16>, CommandError> {
+        match self.speeds.len() {
+            0 => Ok(self.peers.clone()),
+            count @ ..=256 => Ok(vec![count as u16]),
+            _ => Err(CommandError::Usage("--speeds takes at most 256 speeds".into())),
+        }
+    }
+}
+
 fn task(arguments: &Arguments) -> Result<Box<dyn Task>, CommandError> {
     let Arguments { data, fine_tuning, .. } = arguments;
+    let members = Members::new(&arguments.speeds);
     if let Some(from) = &fine_tuning.from {
-        return Ok(Box::new(FineTuning::new(from, data, arguments.tokens_per_second, fine_tuning)?));
+        return Ok(Box::new(FineTuning::new(from, data, arguments.tokens_per_second, fine_tuning, members)?));
     }
-    if arguments.tokens_per_second.is_none() && arguments.peers.iter().any(|peers| *peers < 4) {
+    if arguments.tokens_per_second.is_none() && arguments.sizes()?.iter().any(|peers| *peers < 4) {
         return Err(CommandError::Usage("--peers must be at least 4 without --tokens-per-second".into()));
     }
     if arguments.fast_lines > 0 && arguments.peers.iter().any(|peers| *peers / 4 < arguments.fast_lines) {
@@ -123,7 +146,7 @@ fn task(arguments: &Arguments) -> Result<Box<dyn Task>, CommandError> {
     let real = arguments
         .tokens_per_second
         .map(|speed| RealSpeed { speed: speed.into(), spread: arguments.spread.unwrap_or(1).into() });
-    Ok(Box::new(Scratch::new(&arguments.model, data, real, links, arguments.rough)?))
+    Ok(Box::new(Scratch::new(&arguments.model, data, real, links, arguments.rough, members)?))
 }
 
 /// Measures the crowds and prints their worth. With `check`, a missed goal is an error.
@@ -143,8 +166,9 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     results.iter_mut().for_each(|results| results.may_train = !arguments.no_training);
     let mut curve = Curve::new(task, &choice, results.as_ref(), arguments.tuning_halvings);
     let tuned = if arguments.fine_tuning.from.is_some() { curve.tune()? } else { Offsets::default() };
-    let progress = Progress::new(task.tokens() * (arguments.peers.len() * seeds.len()) as u64);
-    let crowds = run_all(&arguments.peers, &choice, &progress, |peers, seed| {
+    let sizes = arguments.sizes()?;
+    let progress = Progress::new(task.tokens() * (sizes.len() * seeds.len()) as u64);
+    let crowds = run_all(&sizes, &choice, &progress, |peers, seed| {
         let crowd = task
             .crowd(peers.into(), tuned, &arguments.set, seed)
             .and_then(|planned| planned.run(task, &arguments.set, seed, results.as_ref(), &progress));
@@ -161,8 +185,10 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
         let (loss, losses) = (of(|run| run.loss), runs.iter().map(|run| run.loss).collect::<Vec<_>>());
         let at_mean_speed = curve.tokens_to(loss)? / of(|run| run.tokens_of_one);
         let worth = at_mean_speed / fastest_speed(peers.into(), arguments.spread.unwrap_or(1).into());
+        let at_mean_speed = at_mean_speed / Members::new(&arguments.speeds).mean_speed();
         let (Crowd { estimate, settings, .. }, present, rounds) =
             (&runs[0], of(|run| run.present), of(|run| run.rounds));
+        let digits = if arguments.speeds.is_empty() { 1 } else { 2 };
         match json {
             true => println!(
                 "{}",
@@ -170,14 +196,15 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
                     "losses": losses, "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
             ),
             false => println!(
-                "{peers} peers are worth {worth:.1} machines (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
+                "{peers} peers are worth {worth:.digits$} machines (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
                  machines counted; {settings}",
                 estimate.map_or("none".into(), |machines| format!("{machines:.1}")),
                 each(&losses),
                 100.0 * of(|run| run.counted_share),
             ),
         }
-        for (_, goal) in task.goals().iter().filter(|(size, _)| *size == usize::from(peers)) {
+        let goals = if arguments.speeds.is_empty() { task.goals() } else { &[] };
+        for (_, goal) in goals.iter().filter(|(size, _)| *size == usize::from(peers)) {
             let goal = goal * arguments.goal * present / f64::from(peers);
             bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.2}, not {goal:.2}"));
         }

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 
 use super::crowd::Planned;
 use super::single::{COOLDOWNS, Offsets, RATE_FACTOR};
-use super::task::{HOME_KILOBITS, Task, sample, with_values};
+use super::task::{HOME_KILOBITS, Members, Task, sample, with_values};
 use crate::commands::CommandError;
 use crate::real_costs::step_tokens;
 use crate::scenario::Scenario;
@@ -55,6 +55,7 @@ pub(super) struct Scratch {
     real: Option<RealSpeed>,
     links: Links,
     is_rough: bool,
+    members: Members,
 }
 
 /// How the crowd's links differ from those of homes.
@@ -103,6 +104,7 @@ impl Scratch {
         real: Option<RealSpeed>,
         links: Links,
         is_rough: bool,
+        members: Members,
     ) -> Result<Scratch, CommandError> {
         let model = Model::named(name).map_err(|error| CommandError::Usage(error.to_string()))?;
         if model.vocabulary() != Some(256) {
@@ -115,7 +117,7 @@ impl Scratch {
         let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
         // A scenario's peers and links have lower limits.
         let speed = real.map_or((SPEED * model.parameters() as f64).max(1.0), |real| real.speed);
-        Ok(Scratch { model: name.into(), text, tokens, speed, real, links, is_rough })
+        Ok(Scratch { model: name.into(), text, tokens, speed, real, links, is_rough, members })
     }
 
     fn scenario(&self, tokens: u64, seed: u64, peers: &str, values: &[String]) -> Result<Scenario, String> {
@@ -158,6 +160,21 @@ impl Scratch {
 
     /// Peers that all stay from the start to the end.
     fn even(&self, peers: usize) -> String {
+        if !self.members.are_equal() {
+            let role = |index| {
+                if index == 0 {
+                    "voter"
+                } else if self.real.is_some() {
+                    "contributor"
+                } else {
+                    "candidate"
+                }
+            };
+            let groups = self.members.groups(peers).into_iter().enumerate();
+            return groups
+                .map(|(index, (count, share))| self.group(count, role(index), share, false, ""))
+                .collect();
+        }
         if let Some(RealSpeed { spread, .. }) = self.real {
             let fast = peers / 4;
             let slow = slow_speed(peers, spread);
@@ -272,13 +289,19 @@ impl Task for Scratch {
             (plan, chosen) = plan_of(self.rough(peers, worth.map_or(200.0, |worth| worth.rounds)))?;
         }
         // A plain `new` estimates other peers than these.
-        let settings = chosen.settings.filter(|_| self.real.is_none());
+        let settings = chosen.settings.filter(|_| self.real.is_none() && self.members.are_equal());
         let estimate = settings.and_then(|settings| self.estimate(&settings)).map(|worth| worth.machines);
         let speed = self
             .real
             .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));
-        let row = format!("{peers} peers{speed}{}{}", self.links, if self.is_rough { ", rough" } else { "" });
-        let (model, counts_all_peers) = (self.model.clone(), self.real.is_some());
+        let row = format!(
+            "{peers} peers{speed}{}{}{}",
+            self.links,
+            self.members,
+            if self.is_rough { ", rough" } else { "" }
+        );
+        let (model, counts_all_peers) =
+            (self.model.clone(), self.real.is_some() || !self.members.are_equal());
         Ok(Planned { plan, row, model, speed: self.speed, estimate, counts_all_peers })
     }
 }

@@ -1,5 +1,6 @@
 //! What training from scratch and fine-tuning have in common.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -37,6 +38,41 @@ pub(super) trait Task: Sync {
 
     /// A crowd with the `values` of `--set`. In fine-tuning, it gets the learning rate of one machine's `tuned` settings.
     fn crowd(&self, peers: usize, tuned: Offsets, values: &[String], seed: u64) -> Result<Planned, String>;
+}
+
+/// The speeds of unequal members as shares of the fastest one's, the creator's first. It is empty if all are equal.
+#[derive(Debug, Clone)]
+pub(super) struct Members(Vec<f64>);
+
+impl Members {
+    pub(super) fn new(speeds: &[f64]) -> Members {
+        let fastest = speeds.iter().copied().fold(0.0, f64::max);
+        Members(speeds.iter().map(|speed| speed / fastest).collect())
+    }
+
+    pub(super) fn are_equal(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn mean_speed(&self) -> f64 {
+        if self.are_equal() { 1.0 } else { self.0.iter().sum::<f64>() / self.0.len() as f64 }
+    }
+
+    /// The number and the speed of each group of a crowd of this many `peers`. The creator is the first group.
+    pub(super) fn groups(&self, peers: usize) -> Vec<(usize, f64)> {
+        if self.are_equal() {
+            vec![(1, 1.0), (peers - 1, 1.0)]
+        } else {
+            self.0.iter().map(|speed| (1, *speed)).collect()
+        }
+    }
+}
+
+impl fmt::Display for Members {
+    /// Writes a comma and the speeds, unless they are equal.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.are_equal() { Ok(()) } else { write!(f, ", speeds {:?}", self.0) }
+    }
 }
 
 /// A text in TOML with these values of `--set`.
