@@ -2,13 +2,14 @@
 
 import argparse
 import importlib.util
+import json
 import os
 import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
 
 from driftless import _opening
-from driftless._device import choose_device
+from driftless._device import choose_device, describe_accelerator
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._member import Member
@@ -66,6 +67,22 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
+def _child_parser() -> argparse.ArgumentParser:
+    """The commands that the program runs. They are no interface for users."""
+    parser = argparse.ArgumentParser(allow_abbrev=False)
+    parser.add_argument("command")
+    for name in ("dir", "session", "device", "out", "adapter", "samples", "column", "validation"):
+        parser.add_argument(f"--{name}")
+    for name in ("lora", "base-bits", "context"):
+        parser.add_argument(f"--{name}", type=int)
+    parser.add_argument("--from", dest="model")
+    parser.add_argument("--data", action="append")
+    parser.add_argument("--learning-rate", type=float)
+    parser.add_argument("--private", action="store_true")
+    parser.set_defaults(tokens_per_pass=None, precision=None, compile=None)
+    return parser
+
+
 def _keywords(words: list[str]) -> dict[str, Any]:
     """Converts flags to the keywords of `create` and `join`."""
     given: dict[str, list[str]] = {}
@@ -104,18 +121,29 @@ def _join(arguments: argparse.Namespace, others: list[str]) -> None:
 
     settings, options = _settings(arguments), {"dir": arguments.dir, "proxy": arguments.proxy, "script": True}
     member = Member(Group(), lambda: _opening.join(arguments.invitation, options, others))
+    if not member.has_ended:
+        print(f"training {member.description['name']} on {settings.device}; `driftless status` shows the progress")
     try:
-        if not member.has_ended:
-            print(f"training {member.description['name']} on {settings.device}; `driftless status` shows the progress")
-            _language.train(member, settings)
+        _language.train_to_end(member, settings)
     except OverLimitError as error:
-        # As when the node enforces a limit, the session stops without a failure.
         logger.warning("%s", error)
-    except BaseException as error:
-        member.close(error)
-        raise
-    member.close()
     print("the session is complete" if member.is_complete else "the session has stopped on this peer")
+
+
+def _as_child(arguments: argparse.Namespace, _: list[str]) -> None:
+    result = None
+    if arguments.command == "probe":
+        result = describe_accelerator()
+    else:
+        from driftless import _child
+
+        if arguments.command == "train":
+            return _child.train(arguments, _settings(arguments))
+        if arguments.command == "merge":
+            _child.merge(arguments)
+        else:
+            result = _child.describe(arguments, _settings(arguments))
+    print(json.dumps(result))
 
 
 def _simulate(words: list[str]) -> int:
@@ -131,13 +159,14 @@ def main(words: list[str] | None = None) -> int:
     try:
         if words[:1] == ["simulate"]:
             return _simulate(words[1:])
-        arguments, others = _parser().parse_known_args(words)
+        is_child = bool({"probe", "describe", "train", "merge"}.intersection(words[:1]))
+        arguments, others = (_child_parser() if is_child else _parser()).parse_known_args(words)
         if not all(importlib.util.find_spec(package) for package in ("peft", "transformers")):
             raise DriftlessError("this needs transformers and PEFT: pip install accelerate peft transformers")
         from driftless._memory import explaining_out_of_memory
 
         with explaining_out_of_memory():
-            (_join if arguments.command == "join" else _finetune)(arguments, others)
+            {"join": _join, "finetune": _finetune}.get(arguments.command, _as_child)(arguments, others)
     except DriftlessError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1

@@ -3,6 +3,7 @@
 import os
 import platform
 import shutil
+from typing import Any
 
 import torch
 
@@ -27,6 +28,17 @@ def choose_device(name: str | None, has_built_in_engine: bool) -> torch.device:
     if not name and device.type == "cpu":
         logger.warning("warning: PyTorch finds no GPU, so it trains slowly on the CPU. %s", remedies)
     return device
+
+
+def describe_accelerator() -> dict[str, Any] | None:
+    """The GPU that `choose_device` would take, as the program asks for it."""
+    device = torch.accelerator.current_accelerator(check_available=True)
+    if device is None:
+        return None
+    if device.type != "cuda":
+        return {"name": device.type, "memory": None, "is_cuda": False}
+    gpu = torch.cuda.get_device_properties(device)
+    return {"name": gpu.name, "memory": None if gpu.is_integrated else gpu.total_memory, "is_cuda": True}
 
 
 def _remedy() -> str:

@@ -18,7 +18,7 @@ from peft import LoraConfig, get_peft_model
 from driftless import _adapters, _saving
 from driftless._errors import DriftlessError, logger
 from driftless._memory import Budget
-from driftless._opening import options_of, script_folder
+from driftless._opening import has_built_in_model, options_of, script_folder
 from driftless._parameters import dataset_fingerprint, fingerprint
 from driftless._passes import IGNORED, Sequences
 from driftless._peer import Peer, create, join
@@ -37,7 +37,7 @@ _MISMATCH = "this model is not the session's"
 _DATE_CALL = "strftime_now("
 
 
-class _Dataset(NamedTuple):
+class Dataset(NamedTuple):
     """Sequences of tokens, of which those that are not learned are negative."""
 
     training: Any
@@ -85,7 +85,7 @@ def _samples(
             print(notes.read(), end="", flush=True)
 
 
-def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
+def _dataset(samples: Iterator[dict[str, Any]], context: int) -> Dataset:
     answers: list[list[torch.Tensor]] = [[], []]
     documents: list[list[torch.Tensor]] = [[], []]
     end_token = held_out = None
@@ -105,10 +105,16 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> _Dataset:
         training, validation = training[:kept], training[kept:]
     if not training:
         raise DriftlessError(f"the dataset has nothing to learn within {context} tokens; check it, or raise --context")
-    return _Dataset(training, validation, bool(answers[0]), end_token, held_out, context)
+    return Dataset(training, validation, bool(answers[0]), end_token, held_out, context)
 
 
-def _fingerprint(arguments: argparse.Namespace, base: Pretrained, data: _Dataset) -> str:
+def read_dataset(arguments: argparse.Namespace, base: Pretrained, validation: str | None) -> Dataset:
+    positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
+    context = arguments.context or min(positions, _LONGEST_CONTEXT)
+    return _dataset(_samples(arguments, base, context, validation), context)
+
+
+def samples_fingerprint(arguments: argparse.Namespace, base: Pretrained, data: Dataset) -> str:
     """A hash of the training samples in their order, which is the same on every day."""
     if data.has_answers and _DATE_CALL in str(base.tokenizer.chat_template):
         validation = data.held_out or arguments.validation
@@ -116,10 +122,10 @@ def _fingerprint(arguments: argparse.Namespace, base: Pretrained, data: _Dataset
     return hashlib.sha256("".join(map(fingerprint, data.training)).encode()).hexdigest()
 
 
-def _check_dataset(arguments: argparse.Namespace, base: Pretrained, data: _Dataset, peer: Peer) -> None:
+def _check_dataset(arguments: argparse.Namespace, base: Pretrained, data: Dataset, peer: Peer) -> None:
     """Private sessions and those of earlier releases have no fingerprint to compare with."""
     expected = dataset_fingerprint(peer._member.description)
-    if expected and expected != _fingerprint(arguments, base, data):
+    if expected and expected != samples_fingerprint(arguments, base, data):
         raise DriftlessError(
             "these training samples differ from those that the session was created with. Pass the same --data, in the "
             "same order, with the same --column, --context and tokenizer. For each peer to train on its own data, "
@@ -129,17 +135,6 @@ def _check_dataset(arguments: argparse.Namespace, base: Pretrained, data: _Datas
 
 def _batch(samples: list[torch.Tensor]) -> Sequences:
     return [(one[:-1].long() % _UNLEARNED, one[1:].long().masked_fill(one[1:] < 0, IGNORED)) for one in samples]
-
-
-@torch.no_grad()
-def _validate(model: Any, steps: Steps, samples: list[torch.Tensor], when: str) -> None:
-    model.eval()
-    total, count = 0.0, 0
-    for inputs, targets in _batch(samples[:_VALIDATED]):
-        total += steps.loss(inputs[None], targets[None]).item()
-        count += int((targets >= 0).sum())
-    if count:
-        print(f"validation loss {when}: {total / count:.4f}", flush=True)
 
 
 def _rate(progress: float) -> float:
@@ -155,25 +150,31 @@ def _memory_limit(arguments: argparse.Namespace) -> int | None:
     return json.loads(done.stdout)["usage"]["memory"]["limit"] if done.returncode == 0 else None
 
 
-def _check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.device) -> None:
-    """Compares the weights alone with the budget, before they are downloaded or read."""
-    if hasattr(base.config, "quantization_config"):
-        return
-    outline, budget = base.outline(), Budget(device, {"limit": _memory_limit(arguments)})
-    is_narrow = arguments.lora and device.type != "cpu"
+def weight_bytes(arguments: argparse.Namespace, base: Pretrained, is_narrow: bool) -> float:
+    """The memory of the model's weights, in their own type if `is_narrow`, and otherwise in float32."""
+    outline = base.outline()
     sizes = {id(one): float(one.nbytes if is_narrow else 4 * one.numel()) for one in outline.parameters()}
     if arguments.base_bits:
         layers = (one for one in outline.get_decoder().modules() if isinstance(one, _adapters.LINEAR))
         sizes |= {id(one.weight): one.weight.numel() * arguments.base_bits / 8 for one in layers}
+    return sum(sizes.values())
+
+
+def check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.device) -> None:
+    """Compares the weights alone with the budget, before they are downloaded or read."""
+    if hasattr(base.config, "quantization_config"):
+        return
+    weights = weight_bytes(arguments, base, is_narrow=bool(arguments.lora) and device.type != "cpu")
+    budget = Budget(device, {"limit": _memory_limit(arguments)})
     try:
-        budget.require(budget.held() + sum(sizes.values()))
+        budget.require(budget.held() + weights)
     except DriftlessError as error:
         if arguments.base_bits == 4:
             raise
         raise DriftlessError(f"{error}. A session with --lora --base-bits 4 needs the least") from error
 
 
-class _Trainer:
+class Trainer:
     """The model as a session trains it.
 
     In a session of an earlier release, which is not `is_whole`, that is what AutoModelForCausalLM loads, with adapters
@@ -181,7 +182,7 @@ class _Trainer:
     """
 
     def __init__(
-        self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, is_whole: bool
+        self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: Dataset, is_whole: bool
     ) -> None:
         self._arguments, self._base, self.data, self._device = arguments, base, data, settings.device
         # Frozen weights may keep their precision, which is slow on most CPUs.
@@ -196,9 +197,9 @@ class _Trainer:
             _adapters.quantize(self.model, arguments.base_bits, self._device)
             self.model = self.model if is_narrow else self.model.float()
         self._steps = Steps(self.model.to(self._device), settings)
-        self._peak = arguments.learning_rate or (2e-4 if arguments.lora else 5e-5)
+        self.peak_rate = arguments.learning_rate or (2e-4 if arguments.lora else 5e-5)
         trained = [tensor for tensor in self.model.parameters() if tensor.requires_grad]
-        self._optimizer = adamw(trained, self._device, lr=self._peak, weight_decay=0.01)
+        self.optimizer = adamw(trained, self._device, lr=self.peak_rate, weight_decay=0.01)
 
     def _add_adapters(self, base: Pretrained, is_whole: bool) -> None:
         rank, choices = self._arguments.lora, dict[str, Any]()
@@ -217,9 +218,20 @@ class _Trainer:
         except ValueError as error:
             raise DriftlessError(f"PEFT cannot adapt {base.name}, so try it without --lora: {error}") from error
 
+    @torch.no_grad()
+    def validation_loss(self) -> tuple[float, int] | None:
+        """The loss and its number of sequences, unless there is nothing to measure it on."""
+        self.model.eval()
+        total, count, samples = 0.0, 0, self.data.validation[:_VALIDATED]
+        for inputs, targets in _batch(samples):
+            total += self._steps.loss(inputs[None], targets[None]).item()
+            count += int((targets >= 0).sum())
+        return (total / count, len(samples)) if count else None
+
     def validate(self, when: str) -> None:
         try:
-            _validate(self.model, self._steps, self.data.validation, when)
+            if measured := self.validation_loss():
+                print(f"validation loss {when}: {measured[0]:.4f}", flush=True)
             if self._steps.sees_later_tokens(self.data.training[0][:_PROBED].long() % _UNLEARNED):
                 reason = "this model sees the tokens that it should predict, so its loss and the result are meaningless"
                 logger.warning("warning: %s. %s", reason, OWN_SCRIPT)
@@ -229,28 +241,44 @@ class _Trainer:
     def open(self, options: dict[str, Any]) -> Peer:
         arguments, data, options = self._arguments, self.data, {**options, "dir": self._arguments.dir}
         if arguments.join:
-            return join(arguments.join, self.model, self._optimizer, **options)
+            return join(arguments.join, self.model, self.optimizer, script=not options.get("follow"), **options)
         options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
         options["validation"] = None if data.held_out == "last" else arguments.validation or data.held_out
         if not options.get("private"):
-            options["_dataset_fingerprint"] = _fingerprint(arguments, self._base, data)
-        return create(arguments.name, self.model, self._optimizer, dataset_size=len(data.training), **options)
+            options["_dataset_fingerprint"] = samples_fingerprint(arguments, self._base, data)
+        return create(arguments.name, self.model, self.optimizer, dataset_size=len(data.training), **options)
+
+    def prepare(self, peer: Peer) -> None:
+        """Adopts the session's validation set, and stores what an export needs."""
+        arguments, base, data, description = self._arguments, self._base, self.data, peer._member.description
+        # A joiner learns only now what the session holds out. A site's own choice concerns no other.
+        is_own_choice = arguments.validation and description and description["samples"] is None
+        if description and not is_own_choice and data.held_out not in (None, _as_flag(description.get("validation"))):
+            print("the session has another validation set, so the dataset is read again")
+            data = self.data = read_dataset(arguments, base, _as_flag(description.get("validation")))
+        if arguments.data:
+            _check_dataset(arguments, base, data, peer)
+        if not base.is_whole(self.model):
+            logger.warning("warning: an earlier release has created this session, so it has only the language model")
+        if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):
+            _saving.stop_at(data.end_token, self.model, base.tokenizer)
+        _saving.prepare_exports(self.model, base, script_folder(peer._member.node))
 
     def train(self, peer: Peer) -> None:
         self.model.train()
         if description := peer._member.description:
             budget, longest = Budget(self._device, description.get("memory")), max(map(len, self.data.training))
-            self._steps.fit(budget, [self._optimizer], longest - 1, peer.batch_size)
+            self._steps.fit(budget, [self.optimizer], longest - 1, peer.batch_size)
         for batch in peer.batches(self.data.training, collate_fn=_batch):
-            self._optimizer.param_groups[0]["lr"] = self._peak * _rate(peer.progress)
-            peer.step(self._steps.take(batch, [self._optimizer], clip=1.0))
+            self.optimizer.param_groups[0]["lr"] = self.peak_rate * _rate(peer.progress)
+            peer.step(self._steps.take(batch, [self.optimizer], clip=1.0))
 
 
 def _open(
-    arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: _Dataset, options: dict[str, Any]
-) -> tuple[_Trainer, Peer]:
+    arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: Dataset, options: dict[str, Any]
+) -> tuple[Trainer, Peer]:
     """Only a session's tensors show whether an earlier release has created it, so its model is tried second."""
-    trainer = _Trainer(arguments, settings, base, data, is_whole=True)
+    trainer = Trainer(arguments, settings, base, data, is_whole=True)
     trainer.validate("before")
     try:
         return trainer, trainer.open(options)
@@ -261,7 +289,7 @@ def _open(
         del trainer
         gc.collect()
         with contextlib.suppress(DriftlessError):
-            trainer = _Trainer(arguments, settings, base, data, is_whole=False)
+            trainer = Trainer(arguments, settings, base, data, is_whole=False)
             return trainer, trainer.open(options)
     raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
 
@@ -285,26 +313,15 @@ def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, An
     """Trains until the session ends, and saves the result. `options` are further ones of `create` or `join`."""
     if (arguments.adapters or arguments.base_bits) and not arguments.lora:
         raise DriftlessError("--adapters and --base-bits need --lora")
-    out, base = _output_folder(arguments), Pretrained(arguments.model)
-    _check_memory(arguments, base, settings.device)
-    positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
-    context = arguments.context or min(positions, _LONGEST_CONTEXT)
-    data = _dataset(_samples(arguments, base, context, _validation(arguments, options)), context)
+    out = _output_folder(arguments)
+    if arguments.join and has_built_in_model(arguments.join, {**options, "dir": arguments.dir}):
+        raise DriftlessError("this session needs neither --from nor --data; join it with `driftless join INVITATION`")
+    base = Pretrained(arguments.model)
+    check_memory(arguments, base, settings.device)
+    data = read_dataset(arguments, base, _validation(arguments, options))
     trainer, peer = _open(arguments, settings, base, data, options)
     with peer:
-        # A joiner learns only now what the session holds out. A site's own choice concerns no other.
-        description = peer._member.description
-        is_own_choice = arguments.validation and description and description["samples"] is None
-        if description and not is_own_choice and data.held_out not in (None, _as_flag(description.get("validation"))):
-            print("the session has another validation set, so the dataset is read again")
-            held_out = _as_flag(description.get("validation"))
-            data = trainer.data = _dataset(_samples(arguments, base, context, held_out), context)
-        _check_dataset(arguments, base, data, peer)
-        if not base.is_whole(trainer.model):
-            logger.warning("warning: an earlier release has created this session, so it has only the language model")
-        if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):
-            _saving.stop_at(data.end_token, trainer.model, base.tokenizer)
-        _saving.prepare_exports(trainer.model, base, script_folder(peer._member.node))
+        trainer.prepare(peer)
         if not arguments.join:
             print(f"invitation: {peer.invitation}", flush=True)
         trainer.train(peer)

@@ -1,6 +1,7 @@
 """Trains a built-in language model with transformers, taking the same steps as the built-in engine."""
 
 import contextlib
+import functools
 import itertools
 import math
 import os
@@ -17,7 +18,7 @@ from driftless._base import load_base
 from driftless._device import has_bfloat16
 from driftless._errors import DriftlessError
 from driftless._member import Member
-from driftless._memory import Budget
+from driftless._memory import Budget, OverLimitError
 from driftless._muon import Muon
 from driftless._parameters import Parameters
 from driftless._passes import IGNORED, Sequences
@@ -30,6 +31,18 @@ _TOKEN = _FIRST - 1
 _SHORT = 16
 
 
+def train_to_end(member: Member, settings: Settings) -> None:
+    """Trains until the session ends, and closes the member."""
+    try:
+        if not member.has_ended:
+            train(member, settings)
+    except BaseException as error:
+        # As when the node enforces a limit, the session stops without a failure.
+        member.close(None if isinstance(error, OverLimitError) else error)
+        raise
+    member.close()
+
+
 def train(member: Member, given: Settings) -> None:
     """Trains until the session ends, within the node's limits."""
     description, settings = member.description, member.description["language"]
@@ -38,6 +51,7 @@ def train(member: Member, given: Settings) -> None:
     torch.set_num_threads(min(torch.get_num_threads(), description["threads"]))
     parameters, optimizers, steps = _prepare(description, replace(given, gpu_share=description["gpu_share"]))
     member.adopt(parameters, optimizers)
+    member.measure = functools.partial(_measure, steps)
     member.begin(rows=0, lookahead=0, obeys_limits=True)
     while (order := member.next_order()) is not None:
         batches = order["tokens"].view(len(order["learning_rates"]), -1, settings["context"] + 1)
@@ -47,6 +61,14 @@ def train(member: Member, given: Settings) -> None:
                 group["lr"] = rate * group["scale"]
             losses.append(steps.take(_sequences(rows), optimizers, settings["clip"]))
         member.finish_order(losses)
+
+
+@torch.no_grad()
+def _measure(steps: Steps, row: torch.Tensor) -> torch.Tensor:
+    sequences = _sequences(row[None])
+    nats = sum(steps.loss(inputs[None], targets[None]).item() for inputs, targets in sequences)
+    learned = sum(int((targets >= 0).sum()) for _, targets in sequences)
+    return torch.tensor([nats, learned], dtype=torch.float32, device="cpu")
 
 
 def _prepare(description: dict[str, Any], given: Settings) -> tuple[Parameters, list[torch.optim.Optimizer], Steps]:

@@ -35,6 +35,8 @@ from driftless._withheld import Withheld
 MAX_SKIPPED_STEPS = 20
 # A script that closes waits this long for the final metrics. After that, its node waits for them in the background.
 _CLOSING_SECONDS = 1.0
+# A script of this revision answers the command `loss`. Earlier nodes never send it.
+_MEASURING_REVISION = 4
 
 
 class Member:
@@ -67,6 +69,8 @@ class Member:
         self._leaving: threading.Thread | None = None
         # Whether `release` is sure to be called, and whether the node of a complete session takes reports until then.
         self.validates_end = self.is_listened_to = False
+        # For a built-in model, this gives the summed loss of a row of tokens, and its number of learned ones.
+        self.measure: Callable[[torch.Tensor], torch.Tensor] | None = None
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
         """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
@@ -104,7 +108,8 @@ class Member:
         self.resumed = self.checkpoint.load()
         self.has_begun = True
         pid = os.getpid() if obeys_limits else None
-        ready = {"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": REVISION, "pid": pid}
+        revision = REVISION if self.measure is None else _MEASURING_REVISION
+        ready = {"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": revision, "pid": pid}
         self._send({**ready, "validates_end": self.validates_end})
 
     def next_order(self) -> dict[str, Any] | None:
@@ -129,6 +134,10 @@ class Member:
                 case "write" | "add" as kind:
                     self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")
                     is_written = True
+                case "loss" if self.measure is not None:
+                    row = torch.empty(command["tokens"], dtype=torch.int32, device="cpu")
+                    self._fill(row)
+                    self._send(self.measure(row))
                 case "gradient":
                     self._drift.send_mean(self._send)
                 case "correction":
@@ -325,7 +334,7 @@ class Member:
     def _disconnect(self, has_crashed: bool) -> None:
         if self._connection is not None:
             self._connection.close()
-        if self.group.rank == 0:
+        if self.group.rank == 0 and not self.node.is_parent:
             self._stop_node(has_crashed)
 
     def _stop_node(self, has_crashed: bool) -> None:
@@ -352,7 +361,7 @@ class Member:
             path = Path(folder, "model.safetensors")
 
             def export() -> tuple[str, dict[str, list[int]]]:
-                exported = self.node.run("export", f"--out={folder}")
+                exported = self.node.run("export", f"--out={folder}", *self.node.export_flags)
                 if exported["missing"] and is_final:
                     raise DriftlessError("the latest blocks cannot be applied; run this script again to fetch them")
                 with safe_open(path, framework="pt") as file:

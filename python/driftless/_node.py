@@ -19,6 +19,9 @@ _PATIENCE_SECONDS = 10.0
 class Node:
     """The node of one session in one data folder. It need not be running."""
 
+    is_parent = False
+    export_flags: tuple[str, ...] = ()
+
     def __init__(self, folder: object, session: str) -> None:
         listed = run(*flags({"dir": folder}), "list")
         self.folder = Path(listed["dir"]).absolute()
@@ -160,3 +163,16 @@ class Node:
         """Whether the process goes on with sessions that other commands have handed to it."""
         others = set(Node(self.folder, self.session).ids.values()) - {self.session}
         return any(Node(self.folder, other).status() for other in others)
+
+
+class ParentNode(Node):
+    """A node that has started this process. It speaks to the user, and decides when its session stops."""
+
+    is_parent = True
+    export_flags = ("--unmerged",)
+
+    def explain_wait(self) -> None:
+        pass
+
+    def explain_stop(self) -> None:
+        pass

@@ -4,6 +4,7 @@ import base64
 import binascii
 import json
 import os
+import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -12,14 +13,15 @@ from typing import Any
 from driftless._connection import Connection
 from driftless._errors import DriftlessError, logger
 from driftless._node import Node
-from driftless._program import flags
+from driftless._program import flags, program
 from driftless._simulation import node as simulated
 from driftless._simulation import simulated_peer
 
+_NETWORK_OPTIONS = {"listen", "advertise", "bootstrap", "no_upnp", "upnp", "stun", "proxy"}
 # The options of `driftless run`. Only these can change after a session was created.
 _NODE_OPTIONS = {
-    *("listen", "advertise", "bootstrap", "no_upnp", "upnp", "stun", "proxy", "up", "down"),
-    *("keep_history", "candidate", "writes_per_day", "folder_moved", "verbose", "tensorboard"),
+    *_NETWORK_OPTIONS,
+    *("up", "down", "keep_history", "candidate", "writes_per_day", "folder_moved", "verbose", "tensorboard"),
 }
 _PREFIX = "driftless1-"
 
@@ -62,11 +64,26 @@ def join(invitation: str | os.PathLike[str], options: dict[str, Any], words: Seq
     if simulated_peer():
         return simulated.join(options)
     options = dict(options)
-    is_file = isinstance(invitation, os.PathLike) or os.path.isfile(invitation)
-    text = Path(invitation).read_text(encoding="utf-8-sig") if is_file else str(invitation)
+    text = _text_of(invitation)
     node = Node(options.pop("dir", None), _session_of(text))
     arguments, options = ["join", "-", *flags(options), *words], {**options, "flags": list(words)}
     return _resume(node, options) or _start(node, arguments, options, secret=text)
+
+
+def _text_of(invitation: str | os.PathLike[str]) -> str:
+    is_file = isinstance(invitation, os.PathLike) or os.path.isfile(invitation)
+    return Path(invitation).read_text(encoding="utf-8-sig") if is_file else str(invitation)
+
+
+def has_built_in_model(invitation: str, options: dict[str, Any]) -> bool:
+    """Asks the inviter whether the session is one that needs no script. Any failure is left for `join` to report."""
+    text, reaching = _text_of(invitation), {name: options.get(name) for name in ("dir", *sorted(_NETWORK_OPTIONS))}
+    # A proxy's password must not be seen on a command line.
+    if options.get("proxy") or simulated_peer():
+        return False
+    words = [program(), "--json", "join", "-", "--show-terms", "--yes", *flags(reaching)]
+    printed = subprocess.run(words, input=text, capture_output=True, encoding="utf-8", errors="replace").stdout
+    return any(json.loads(line).get("has_built_in_model") for line in printed.splitlines())
 
 
 def _session_of(invitation: str) -> str:

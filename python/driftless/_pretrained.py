@@ -23,11 +23,12 @@ OWN_SCRIPT = "Train it with a script of your own and DriftlessCallback"
 class Pretrained:
     """A model in a folder or on the Hub. Only `load` reads or downloads its weights."""
 
-    def __init__(self, source: str) -> None:
+    def __init__(self, source: str, runs_code: bool | None = None) -> None:
+        """By default, transformers asks the user before it runs a model's own code."""
         self.name, _, revision = (source, "", "") if os.path.exists(source) else source.partition("@")
-        self.revision = revision or None
+        self.revision, self._trust = revision or None, {} if runs_code is None else {"trust_remote_code": runs_code}
         with self._explained():
-            self.config: Any = AutoConfig.from_pretrained(self.name, revision=self.revision)
+            self.config: Any = AutoConfig.from_pretrained(self.name, revision=self.revision, **self._trust)
             self._loader = self._find_loader()
             self.folder = _companions.folder_of(self.name, self.revision)
             self.tokenizer = self._load_tokenizer()
@@ -54,7 +55,7 @@ class Pretrained:
         return fitting[0] if fitting else AutoModelForCausalLM
 
     def _load_tokenizer(self) -> Any:
-        tokenizer: Any = AutoTokenizer.from_pretrained(self.name, revision=self.revision)
+        tokenizer: Any = AutoTokenizer.from_pretrained(self.name, revision=self.revision, **self._trust)
         # The program needs a tokenizer.json, which other backends, such as mistral-common, do not save.
         if not hasattr(tokenizer, "backend_tokenizer") and (self.folder / "tokenizer.json").exists():
             tokenizer = PreTrainedTokenizerFast.from_pretrained(self.folder)
@@ -75,11 +76,11 @@ class Pretrained:
     def outline(self) -> Any:
         """The model without values, which takes no memory."""
         with self._explained(), torch.device("meta"):
-            return self._loader.from_config(copy.deepcopy(self.config))
+            return self._loader.from_config(copy.deepcopy(self.config), **self._trust)
 
     def load(self, dtype: torch.dtype | str, is_whole: bool = True) -> Any:
         """The model on the CPU. Unless it `is_whole`, it is what AutoModelForCausalLM takes of it."""
-        options = {}
+        options: dict[str, Any] = dict(self._trust)
         if widened := _WIDENED.get((getattr(self.config, "quantization_config", None) or {}).get("quant_method", "")):
             options["quantization_config"] = getattr(transformers, widened)(dequantize=True)
         with self._explained():

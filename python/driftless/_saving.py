@@ -87,7 +87,7 @@ def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
                 (staging / "README.md").unlink(missing_ok=True)
             else:
                 model = merged(model) if isinstance(model, PeftModel) else model
-                _write_model(model, base, staging)
+                write_model(model, base, staging)
             _write_companions(model, base, staging)
             _companions.remove_local_paths(staging)
             _place({"from": staging, "out": out, "base": base.folder})
@@ -95,7 +95,7 @@ def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
         raise DriftlessError(f"cannot save to {out}: {error}. The same command saves it, with any --out") from error
 
 
-def _write_model(model: Any, base: Pretrained, folder: Path) -> None:
+def write_model(model: Any, base: Pretrained, folder: Path) -> None:
     # save_pretrained refuses generation settings that loading accepts, such as a temperature without sampling.
     settings, model.generation_config = model.generation_config, type(model.generation_config)()
     model.save_pretrained(folder, state_dict=_unloaded_tensors(model, base) | model.state_dict())

@@ -123,14 +123,14 @@ def test_a_joiner_needs_the_samples_of_the_creator(date, folders, monkeypatch, c
     words, codes = ["finetune", f"--from={BASE}"], []
 
     def join_twice(_, peer):
-        monkeypatch.setattr(_finetune._Trainer, "train", lambda *_: print("the joiner trains"))
+        monkeypatch.setattr(_finetune.Trainer, "train", lambda *_: print("the joiner trains"))
         # The template's time zone stands in for a later day.
         monkeypatch.setenv("TZ", "EAST-9")
         for data in ("other.jsonl", "chats.jsonl"):
             code = main([*words, f"--join={peer.invitation}", f"--data={data}", f"--dir={folders[1]}"])
             codes.append((code, *capsys.readouterr()))
 
-    monkeypatch.setattr(_finetune._Trainer, "train", join_twice)
+    monkeypatch.setattr(_finetune.Trainer, "train", join_twice)
     assert main([*words, "--name=t", "--data=chats.jsonl", f"--dir={folders[0]}"]) == 0
     assert [(code, "the joiner trains" in printed) for code, printed, _ in codes] == [(1, False), (0, True)]
     assert "Pass the same --data" in codes[0][2] and "--private" in codes[0][2] and "buffer" not in caplog.text
@@ -140,7 +140,7 @@ def test_a_joiner_needs_the_samples_of_the_creator(date, folders, monkeypatch, c
 def test_a_private_session_stores_no_fingerprint_of_its_data(folders, monkeypatch):
     save_base("granite", BASE)
     descriptions = []
-    monkeypatch.setattr(_finetune._Trainer, "train", lambda _, peer: descriptions.append(peer._member.description))
+    monkeypatch.setattr(_finetune.Trainer, "train", lambda _, peer: descriptions.append(peer._member.description))
     assert alone(folders[0], "--lora --private") == 0
     assert "constants" not in descriptions[0]
 

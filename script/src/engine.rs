@@ -24,8 +24,8 @@ use super::validation;
 pub enum Batches {
     /// Its index in the script's own dataset.
     Indices,
-    /// Its tokens, from the dataset of a built-in language model.
-    Tokens(Box<Corpus>),
+    /// Its tokens, from the dataset of a built-in language model. The number limits the samples of the final validation.
+    Tokens(Box<Corpus>, u64),
 }
 
 /// Forwards an engine's calls to whichever script is attached.
@@ -236,7 +236,7 @@ impl Engine for ScriptEngine {
                 command["metrics"] = self.port.validated().pooled.clone();
                 command["upcoming"] = upcoming.iter().map(index).collect();
             }
-            Batches::Tokens(corpus) => {
+            Batches::Tokens(corpus, _) => {
                 corpus.load(&positions).map_err(|error| EngineFailure::Other(error.to_string()))?;
                 self.drawn = positions.iter().map(|position| corpus.sample_at(*position)).collect();
                 tokens.resize(positions.len() * (corpus.context() + 1), 0);
@@ -268,7 +268,7 @@ impl Engine for ScriptEngine {
     }
 
     fn learning_rate(&self, progress: f32) -> Option<f32> {
-        matches!(self.batches, Batches::Tokens(_)).then(|| self.schedule.learning_rate(progress.into()))
+        matches!(self.batches, Batches::Tokens(..)).then(|| self.schedule.learning_rate(progress.into()))
     }
 
     /// This never returns a gradient, so none gets into an update that the gate builds.
@@ -381,10 +381,31 @@ impl Engine for ScriptEngine {
     }
 
     fn has_validation_set(&self) -> bool {
-        false
+        let can_measure = || {
+            self.port
+                .script()
+                .is_some_and(|script| script.ready.get().is_some_and(Ready::has_fourth_revision))
+        };
+        matches!(&self.batches, Batches::Tokens(corpus, _) if corpus.validation_windows() > 0)
+            && can_measure()
     }
 
-    fn evaluate(&mut self, _: Option<u64>) -> Result<Evaluation, EngineFailure> {
-        unsupported("evaluate the model")
+    /// Measures the samples that the built-in engine would.
+    fn evaluate(&mut self, most: Option<u64>) -> Result<Evaluation, EngineFailure> {
+        let script = self.script(0)?;
+        let Batches::Tokens(corpus, limit) = &self.batches else { return unsupported("evaluate the model") };
+        let all = corpus.validation_windows();
+        let count = all.min(most.unwrap_or(*limit)).max(1);
+        let (mut row, mut total) = (vec![0; corpus.context() + 1], [0.0; 2]);
+        for index in 0..count {
+            corpus.fill_validation(index * all / count, &mut row);
+            let (command, mut sums) = (json!({ "command": "loss", "tokens": row.len() }), [0.0_f32; 2]);
+            self.call(&script, &command, bytemuck::cast_slice(&row), bytemuck::cast_slice_mut(&mut sums))?;
+            total = [0, 1].map(|part| total[part] + f64::from(sums[part]));
+        }
+        let loss = total[0] / total[1];
+        loss.is_finite()
+            .then_some(Evaluation { loss, accuracy: None })
+            .ok_or(EngineFailure::NotFinite("the loss".into()))
     }
 }

@@ -60,6 +60,11 @@ impl Ready {
     pub(super) fn has_third_revision(&self) -> bool {
         self.revision >= Some(3)
     }
+
+    /// Whether it measures a built-in model's loss.
+    pub(super) fn has_fourth_revision(&self) -> bool {
+        self.revision >= Some(4)
+    }
 }
 
 /// The connection to a script.

@@ -10,8 +10,8 @@ use super::tasks;
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape};
 use std::ops::Range;
 
-/// The most values (1 GiB) that the blocks keep for a backward pass. Beyond it they are recomputed, which gives the same
-/// bits. The planner in `driftless-protocol` has a copy of this constant.
+/// The most values (1 GiB) that the blocks keep for a backward pass by default. Beyond it they are recomputed, which gives the
+/// same bits. The planner in `driftless-protocol` has a copy of this constant.
 const MOST_KEPT: usize = 1 << 28;
 
 /// The rows of one pass: sequences that follow each other, each at most as long as the model's context.

@@ -101,6 +101,17 @@ impl std::fmt::Debug for CpuEngine {
 }
 
 impl CpuEngine {
+    /// Keeps a language model's activations for the backward pass, however large they are. No result changes.
+    #[doc(hidden)]
+    pub fn keep_activations(&mut self) {
+        let shape = self.shape().language();
+        for worker in &mut self.workers {
+            if let (Passes::Text(passes), Some(shape)) = (&mut worker.passes, &shape) {
+                passes.keep_activations(shape);
+            }
+        }
+    }
+
     /// Creates an engine whose parameters are all zero. The caller initializes them.
     ///
     /// # Errors

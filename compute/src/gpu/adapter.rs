@@ -41,6 +41,9 @@ pub struct DetectedGpu {
     pub driver: String,
     /// Whether it uses the system's memory.
     pub is_shared: bool,
+    /// The bytes of its own memory, if its driver states them.
+    #[serde(default)]
+    pub memory: Option<u64>,
 }
 
 /// Which GPU to use.
@@ -148,11 +151,34 @@ fn rank(kind: wgpu::DeviceType) -> u8 {
 fn describe((number, adapter): (usize, &wgpu::Adapter)) -> DetectedGpu {
     let info = adapter.get_info();
     let software = info.device_type == wgpu::DeviceType::Cpu;
+    let is_shared = software || info.device_type == wgpu::DeviceType::IntegratedGpu;
     DetectedGpu {
         adapter: Adapter { number, name: info.name, backend: info.backend.to_string(), software },
         driver: format!("{} {}", info.driver, info.driver_info),
-        is_shared: software || info.device_type == wgpu::DeviceType::IntegratedGpu,
+        is_shared,
+        memory: own_memory(adapter).filter(|_| !is_shared),
     }
+}
+
+/// The size of the largest heap on the GPU. wgpu does not report it, so Vulkan is asked, which comes first in the list.
+#[cfg(any(windows, target_os = "linux"))]
+fn own_memory(adapter: &wgpu::Adapter) -> Option<u64> {
+    const DEVICE_LOCAL: u32 = 1;
+    // SAFETY: the handles are only read, and the guard keeps them alive.
+    let memory = unsafe {
+        let vulkan = adapter.as_hal::<wgpu::hal::api::Vulkan>()?;
+        vulkan
+            .shared_instance()
+            .raw_instance()
+            .get_physical_device_memory_properties(vulkan.raw_physical_device())
+    };
+    let heaps = memory.memory_heaps.iter().take(memory.memory_heap_count as usize);
+    heaps.filter(|heap| heap.flags.as_raw() & DEVICE_LOCAL != 0).map(|heap| heap.size).max()
+}
+
+#[cfg(not(any(windows, target_os = "linux")))]
+fn own_memory(_: &wgpu::Adapter) -> Option<u64> {
+    None
 }
 
 #[cfg(test)]

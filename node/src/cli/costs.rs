@@ -11,10 +11,12 @@ use driftless_protocol::agreed::manifest::{DataFile, Held, Manifest};
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, Role, plan};
 use serde::Serialize;
 
+use crate::creation::gpu_memory::GpuNeed;
 use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
 use crate::daemon::limits::{Guard, bytes_of, memory_limit};
 use crate::daemon::model_sources::{Expected, Nearest};
+use crate::daemon::pytorch::Choice;
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::terminal::output::{bytes, duration};
@@ -48,6 +50,13 @@ pub(super) struct Costs {
     #[serde(skip)]
     model_text: Option<String>,
     memory: u64,
+    gpu_memory: GpuNeed,
+    /// Says that this machine's GPU is too small.
+    gpu_warning: Option<String>,
+    /// `built-in`, `pytorch` or `script`, unless this peer only follows.
+    engine: Option<&'static str>,
+    #[serde(skip)]
+    engine_text: Option<String>,
     disk: u64,
     sent_per_day: u64,
     received_per_day: u64,
@@ -113,6 +122,9 @@ fn written_per_day(updates: u64, allowance: u64) -> u64 {
 
 /// The memory on this machine, given the `planned` memory with the CPU engine. A script states its own.
 fn memory_of(manifest: &Manifest, config: &Config, uses_script: bool, planned: u64) -> u64 {
+    if !config.contribute {
+        return planned;
+    }
     if uses_script && !manifest.model.is_external() {
         return node_bytes(manifest);
     }
@@ -126,7 +138,7 @@ impl Costs {
         activity: Option<Activity>,
         config: &Config,
         copy: DatasetCopy,
-        uses_script: bool,
+        (uses_script, pytorch): (bool, Option<Choice>),
     ) -> Costs {
         let changed = activity.map(|activity| activity.apply_changes(&charter.manifest));
         let (manifest, threads) =
@@ -184,6 +196,16 @@ impl Costs {
         // The plan includes a LoRA base model.
         let unplanned = others.saturating_sub(manifest.origin.base().map_or(0, |file| file.length));
         let sum = |parts: [u64; 3]| parts.into_iter().fold(0, u64::saturating_add);
+        let gpu_memory = if config.contribute {
+            GpuNeed::of(manifest, config.compute.gpu_f16)
+        } else {
+            GpuNeed::default()
+        };
+        let engine = match pytorch {
+            Some(_) => "pytorch",
+            None if uses_script || manifest.model.is_external() => "script",
+            None => "built-in",
+        };
         Costs {
             name: manifest.name.clone(),
             method: manifest.method.encoding().to_string(),
@@ -194,7 +216,11 @@ impl Costs {
             download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
             model_source: None,
             model_text: None,
-            memory: memory_of(manifest, config, uses_script, needs.memory.total()),
+            memory: memory_of(manifest, config, uses_script || pytorch.is_some(), needs.memory.total()),
+            gpu_memory,
+            gpu_warning: gpu_memory.shortage(&config.compute, pytorch).filter(|_| !uses_script),
+            engine: config.contribute.then_some(engine),
+            engine_text: pytorch.map(|choice| format!("PyTorch on {}", choice.device())),
             disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
             sent_per_day: daily.sent_per_day,
             received_per_day: daily.received_per_day,
@@ -224,34 +250,30 @@ impl Costs {
         let Costs { name, peers, steps_per_second, .. } = self;
         let speed = if self.measured { "the members'" } else { "an assumed" };
         let time = self.seconds_left.map(|seconds| duration(Duration::from_secs(seconds)));
-        let rows = [
-            ("model", format!("{} parameters, sent as {}", count(self.parameters), self.method)),
-            ("download", bytes(self.download)),
-            ("memory", bytes(self.memory)),
-            ("disk", format!("up to {}", bytes(self.disk))),
-            ("disk writes a day", format!("up to {}", bytes(self.written_per_day))),
-            (
-                "traffic a day",
-                format!("{} up, {} down", bytes(self.sent_per_day), bytes(self.received_per_day)),
-            ),
-            ("duration", time.unwrap_or_else(|| "until you stop it".into())),
-        ];
+        let traffic = format!("{} up, {} down", bytes(self.sent_per_day), bytes(self.received_per_day));
         let as_voter = self.as_voter.map(|Daily { sent_per_day, received_per_day, written_per_day }| {
             let [up, down, written] = [sent_per_day, received_per_day, written_per_day].map(bytes);
             let condition = if self.is_candidate { "" } else { " (only with --candidate)" };
-            ("a day as a voter", format!("{up} up, {down} down, {written} written{condition}"))
+            format!("{up} up, {down} down, {written} written{condition}")
         });
-        let (source, (first, rest)) =
-            (self.model_text.clone().map(|text| ("model from", text)), rows.split_at(1));
-        let rows: String = first
-            .iter()
-            .chain(&source)
-            .chain(rest)
-            .chain(&as_voter)
-            .map(|(name, value)| format!("\n  {name:20}  {value}"))
-            .collect();
+        let rows = [
+            ("model", Some(format!("{} parameters, sent as {}", count(self.parameters), self.method))),
+            ("model from", self.model_text.clone()),
+            ("engine", self.engine_text.clone().or(self.engine.map(String::from))),
+            ("download", Some(bytes(self.download))),
+            ("memory", Some(bytes(self.memory))),
+            ("GPU memory", self.gpu_memory.text()),
+            ("disk", Some(format!("up to {}", bytes(self.disk)))),
+            ("disk writes a day", Some(format!("up to {}", bytes(self.written_per_day)))),
+            ("traffic a day", Some(traffic)),
+            ("duration", time.or_else(|| Some("until you stop it".into()))),
+            ("a day as a voter", as_voter),
+        ];
+        let rows: String =
+            rows.into_iter().filter_map(|(name, value)| Some(format!("\n  {name:20}  {}", value?))).collect();
+        let warning = self.gpu_warning.as_ref().map_or(String::new(), |warning| format!("\n{warning}"));
         format!(
-            "Estimated cost of {name}, with {peers} peers at {speed} {steps_per_second:.2} steps/s:{rows}"
+            "Estimated cost of {name}, with {peers} peers at {speed} {steps_per_second:.2} steps/s:{rows}{warning}"
         )
     }
 

@@ -14,6 +14,7 @@ use driftless_protocol::basics::quantity::size;
 
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::validation::Validation;
+use crate::daemon::pytorch::EngineName;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
 use crate::error::{CommandError, no_privacy};
@@ -71,6 +72,9 @@ pub(crate) struct NodeFlags {
     /// [default: auto].
     #[arg(help_heading = "Compute and storage", long, value_name = "DEVICE")]
     pub device: Option<Device>,
+    /// What trains a language model [default: auto].
+    #[arg(help_heading = "Compute and storage", long, value_name = "ENGINE")]
+    pub engine: Option<EngineName>,
     /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
     #[arg(help_heading = "Compute and storage", long, value_name = "SHARE")]
     pub gpu_share: Option<Share>,
@@ -129,7 +133,12 @@ impl NodeFlags {
             contribute: None,
             stand: self.stand.then_some(true),
         };
-        SettingsWithProxy { settings, proxy: self.proxy.clone(), stun: self.stun.clone() }
+        SettingsWithProxy {
+            settings,
+            proxy: self.proxy.clone(),
+            stun: self.stun.clone(),
+            engine: self.engine,
+        }
     }
 
     /// Stores `--tensorboard` with a session.

@@ -84,7 +84,9 @@ pub(super) fn show(
     let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
     let stated = stored.or(budget.map(|budget| budget.for_session(&charter.manifest)));
     let terms = SessionTerms::of(&charter, manifest.founder(), stated, &arguments.all_requirements(folder)?);
-    output.result(&terms, || terms.text());
+    let mut object = serde_json::json!(terms);
+    object["has_built_in_model"] = (!charter.manifest.model.is_external()).into();
+    output.result(&object, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
     arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)?;
     check_site_rules(folder, &charter, stated)

@@ -21,7 +21,8 @@ pub(super) fn restrict_readers(manifest: &mut Manifest, is_wanted: bool) {
 /// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
 pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     let is_public = manifest.features().is_public();
-    if manifest.model.is_external() {
+    let has_samples = manifest.extensions().recipe.is_some_and(|recipe| recipe.samples.is_some());
+    if manifest.model.is_external() && !has_samples {
         output.note("note: every invited peer receives the model's parameters. The dataset is not sent");
         return Ok(());
     }
@@ -38,6 +39,7 @@ pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> R
     };
     let mut names: Vec<String> = files.iter().take(NAMED).map(|file| file.name.clone()).collect();
     names.extend((files.len() > NAMED).then(|| format!("{} more files", files.len() - NAMED)));
+    names.extend(has_samples.then(|| "the dataset's tokens".into()));
     let names = names.join(" and ");
     if request.sites.are_private {
         let remedy = match &request.source {

@@ -24,3 +24,7 @@ pub(super) fn pool(manifest: &mut Manifest, samples: u64, request: &Request, out
         );
     }
 }
+
+pub(super) fn text(epochs: u32) -> String {
+    if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") }
+}

@@ -20,6 +20,7 @@ mod draft;
 mod epochs;
 pub(crate) mod fine_tuning;
 pub(crate) mod forecast;
+pub(crate) mod gpu_memory;
 pub(crate) mod hub;
 mod listing;
 pub(crate) mod original;

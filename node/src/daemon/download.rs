@@ -136,7 +136,9 @@ pub(crate) async fn download(
             updates.send_modify(|opening| (opening.what, opening.download) = (line.into(), None));
         }
     };
-    let model = |charter, blobs, traffic| sources.fetch(hub, charter, blobs, traffic, &activity).boxed();
+    let session = node.folder().session(invitation.session);
+    let model =
+        |charter, blobs, traffic| sources.fetch(hub, &session, charter, blobs, traffic, &activity).boxed();
     let hooks = JoinHooks { progress: &mut progress, outage: &outage, model: Some(&model) };
     node.join_with(invitation, data, reading, caps, hooks).await?;
     Ok(follows)

@@ -83,12 +83,17 @@ impl OtherNode {
     pub(crate) async fn open(
         &self,
         session: &SessionFolder,
-        settings: &Settings,
+        typed: &SettingsWithProxy,
         uses_script: bool,
         output: Output,
     ) -> Result<(), CommandError> {
         let (id, name) = (session.prefix().unwrap_or_default(), session.manifest()?.manifest().name.clone());
-        let handover = Handover { settings: toml_of(settings)?, uses_script, ..Handover::default() };
+        let handover = Handover {
+            settings: toml_of(&typed.settings)?,
+            engine: typed.engine,
+            uses_script,
+            ..Handover::default()
+        };
         ask(&self.folder, Question::new(Verb::Open, Some(id.into())).handing_over(handover)).await?;
         output.result(&json!({ "event": "handed_over", "session": id, "name": name }), || {
             crate::terminal::hints::with_dir(&format!(

@@ -7,11 +7,12 @@ use driftless_network::blobs::{BlobStore, Traffic};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_runtime::session::node::{local_copies, model_files};
-use driftless_runtime::store::Folder;
+use driftless_runtime::store::{Folder, SessionFolder};
 use serde::{Deserialize, Serialize};
 
-use crate::creation::hub::{self, Hub, Name};
+use crate::creation::hub::{self, Files, Hub, Name};
 use crate::creation::original;
+use crate::error::CommandError;
 
 /// Where the user lets the model come from. The command decides it, because a running node may have another environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,15 @@ impl ModelSources {
     /// `None` unless the session begins with a pretrained model.
     pub(crate) fn expected(&self, home: &Folder, charter: &Charter) -> Option<Expected> {
         let manifest = &charter.manifest;
+        if let Some(recipe) = manifest.extensions().recipe {
+            let (source, text, from_hub) = match (self.local(manifest), original::name(manifest)) {
+                (Some((source, folder)), _) => (source, folder.display().to_string(), 0),
+                (None, name) => {
+                    (Nearest::Hub, format!("{} on the Hugging Face Hub", name?), recipe.model_bytes)
+                }
+            };
+            return Some(Expected { source, text, saved: 0, from_hub });
+        }
         let (shape, name) =
             (original::shape(manifest).filter(|_| original::is_needed(manifest))?, original::name(manifest));
         let (files, copies) = (model_files(charter), local_copies(home, charter));
@@ -100,10 +110,55 @@ impl ModelSources {
         }
     }
 
+    /// The named folder, or else the cache's complete copy, of a model that only PyTorch can train.
+    fn local(&self, manifest: &Manifest) -> Option<(Nearest, PathBuf)> {
+        let cached = || {
+            let pinned = manifest.extensions().hub_model?;
+            let name = Name::of_pinned(&pinned)?;
+            let folder = name.folder_in(self.cache.as_ref()?).join("snapshots").join(name.revision);
+            hub::weight_bytes(&folder).map(|_| (Nearest::Cache, folder))
+        };
+        self.folder.clone().map(|folder| (Nearest::Folder, folder)).or_else(cached)
+    }
+
+    /// Refuses a session of such a model, unless this machine can get it. The peers do not serve it.
+    pub(crate) fn check_for_pytorch(&self, manifest: &Manifest) -> Result<(), CommandError> {
+        let remedy = match original::name(manifest) {
+            _ if self.local(manifest).is_some() => return Ok(()),
+            Some(_) if self.uses_hub(manifest) => return Ok(()),
+            Some(name) if self.uses_hub.is_none() => {
+                format!("--hub downloads {name} from the Hugging Face Hub, or give its folder with --base")
+            }
+            Some(name) => format!("give a folder that has {name} with --base"),
+            None => "get the model's folder from the session's creator, and give it with --base".into(),
+        };
+        Err(CommandError::Failed(format!(
+            "the peers of this session do not serve its pretrained model; {remedy}"
+        )))
+    }
+
+    /// The folder of such a model, which is downloaded if need be.
+    pub(crate) async fn for_pytorch(
+        &self,
+        hub: &Hub,
+        manifest: &Manifest,
+        most: u64,
+    ) -> Result<PathBuf, CommandError> {
+        self.check_for_pytorch(manifest)?;
+        let pinned = manifest.extensions().hub_model.unwrap_or_default();
+        match (self.local(manifest), Name::of_pinned(&pinned)) {
+            (Some((Nearest::Folder, folder)), _) => Ok(folder),
+            (Some((_, folder)), _) if !self.uses_hub(manifest) => Ok(folder),
+            (_, Some(name)) => hub.named_model(name, Files::ForPytorch { most }).await,
+            (_, None) => Err(CommandError::Failed("the session does not name its pretrained model".into())),
+        }
+    }
+
     /// Stores the model from the first source that has it. `note` gets each activity and each failure.
     pub(crate) async fn fetch(
         &self,
         hub: &Hub,
+        session: &SessionFolder,
         charter: Charter,
         blobs: Arc<BlobStore>,
         traffic: Arc<Traffic>,
@@ -133,6 +188,12 @@ impl ModelSources {
             .collect();
         for folder in &local {
             if is_stored(folder.clone()).await {
+                // A later export looks for the original weights there.
+                if self.folder.as_ref() == Some(folder)
+                    && let Err(error) = original::remember(session, folder)
+                {
+                    note(&format!("note: {error}"));
+                }
                 return;
             }
             has_failed = true;

@@ -38,6 +38,7 @@ pub struct Options {
     pub json: bool,
     pub(crate) proxy: Option<ProxySetting>,
     pub(crate) stun: Option<String>,
+    pub(crate) engine: Option<super::pytorch::EngineName>,
     pub(crate) folder_moved: bool,
 }
 
@@ -47,7 +48,12 @@ pub struct Options {
 pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
     let (output, mut typed) = (
         Output::new(options.json),
-        SettingsWithProxy { settings: options.settings, proxy: options.proxy, stun: options.stun },
+        SettingsWithProxy {
+            settings: options.settings,
+            proxy: options.proxy,
+            stun: options.stun,
+            engine: options.engine,
+        },
     );
     let folder = if options.wait { Folder::create(dir)? } else { Folder::open(dir)? };
     let mut sessions = match &options.session {
@@ -75,7 +81,7 @@ pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>)
     {
         node.check(&typed.settings, proxy.is_some(), output)?;
         given.remember_network(&folder)?;
-        return node.open(session, &typed.settings, false, output).await;
+        return node.open(session, &typed, false, output).await;
     }
     typed.prepare_start(folder.path(), output)?;
     let mut foreground = start(&config, proxy, output).await?;

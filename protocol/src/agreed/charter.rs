@@ -133,7 +133,7 @@ impl Charter {
         });
         let origin = &self.manifest.origin;
         let files = self.manifest.tokenizer.iter().chain(origin.companions()).chain(origin.base());
-        files.cloned().chain(self.manifest.extensions().copied_files).chain(pages).collect()
+        files.cloned().chain(self.manifest.further_files()).chain(pages).collect()
     }
 
     /// The control page of height 0.

@@ -1,8 +1,7 @@
 //! Estimates a peer's memory use, item by item. This is the only memory model: the node also uses it to
 //! refuse sessions that a machine cannot train.
 //!
-//! The numbers describe `compute`'s CPU engine, which every peer has, since a follower evaluates with
-//! it.
+//! The numbers describe `compute`'s CPU engine, which every peer has. A follower only evaluates with it.
 
 use crate::agreed::manifest::{Manifest, Optimizer};
 use crate::model::{Family, Model, Placement, Tensor};
@@ -14,7 +13,8 @@ const SHARDS: u64 = 4;
 const LARGE_WIDTH: u32 = 512;
 /// The most positions of such a model's pass, unless one sample is longer.
 const LARGE_ROWS: u64 = 1024;
-/// The most values that the blocks keep for a backward pass. Beyond it, they keep their inputs and recompute the rest.
+/// The most values that the blocks keep for a backward pass unless memory is plentiful. Beyond it, they keep their inputs and
+/// recompute the rest.
 const MOST_KEPT: u64 = 1 << 28;
 /// The model size from which the engine writes its part of a checkpoint directly to a file.
 pub const CHECKPOINTS_IN_FILES: u64 = 1 << 22;
@@ -66,6 +66,26 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
 #[doc(hidden)]
 pub fn memory_without_engine(manifest: &Manifest, selected: u32) -> Memory {
     with_engine(manifest, selected, None)
+}
+
+/// The memory of a peer that does not train. The system can drop the pages of a frozen base model, so those do not count.
+#[doc(hidden)]
+pub fn memory_to_follow(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
+    let mut memory = memory_without_engine(manifest, selected);
+    if !manifest.model.is_external() {
+        memory.held.push(("parameters", manifest.model.parameters().saturating_mul(4)));
+        memory.passing.push(("activations of a layer", one_layer(manifest, threads)));
+    }
+    memory
+}
+
+/// The bytes beyond [`memory`] with which the CPU engine keeps all activations instead of recomputing them.
+#[doc(hidden)]
+pub fn memory_without_recomputation(manifest: &Manifest, threads: u32) -> u64 {
+    let Some(model) = manifest.model.language() else { return 0 };
+    let (blocks, rows) = (Blocks::of(&model.family), rows(manifest));
+    let saved = blocks.layers.saturating_mul(blocks.kept).saturating_sub(blocks.kept_by_all(rows));
+    saved.saturating_mul(rows).saturating_mul(4 * workers(manifest, threads))
 }
 
 /// `threads` is `None` without a CPU engine.
@@ -275,6 +295,16 @@ struct Blocks {
 }
 
 impl Blocks {
+    /// The values per position that all blocks keep in a pass of this many `rows`.
+    fn kept_by_all(&self, rows: u64) -> u64 {
+        let everything = self.layers.saturating_mul(self.kept);
+        if everything.saturating_mul(rows) > MOST_KEPT {
+            self.layers * self.width + self.kept
+        } else {
+            everything
+        }
+    }
+
     fn of(family: &Family) -> Blocks {
         match family {
             Family::Gpt(shape) => {
@@ -293,9 +323,8 @@ impl Blocks {
 
 /// The activations of a language model for `rows` positions.
 fn of_texts(family: &Family, rows: u64, is_frozen: bool) -> u64 {
-    let Blocks { layers, width, vocabulary, kept, passing } = Blocks::of(family);
-    let everything = layers.saturating_mul(kept);
-    let kept = if everything.saturating_mul(rows) > MOST_KEPT { layers * width + kept } else { everything };
+    let blocks = Blocks::of(family);
+    let (kept, Blocks { vocabulary, passing, .. }) = (blocks.kept_by_all(rows), blocks);
     // A trained head also needs a transposed copy of the logits' gradient.
     let logits = logits(vocabulary, rows) * if is_frozen { 1 } else { 2 };
     kept.saturating_add(passing).saturating_mul(rows).saturating_add(logits)

@@ -41,9 +41,9 @@ pub use disk::Disk;
 #[doc(hidden)]
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
-#[doc(hidden)]
-pub use memory::memory_without_engine;
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
+#[doc(hidden)]
+pub use memory::{memory_to_follow, memory_without_engine, memory_without_recomputation};
 #[doc(hidden)]
 pub use pace::blocked_seconds;
 pub use pace::{ON_A_LINE, Pace};
@@ -314,7 +314,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
             control_received: message_bytes.received,
         };
         let is_averaging = role == Role::Voter || result == 0.0;
-        let memory = memory(
+        let memory = (if role == Role::Follower { memory_to_follow } else { memory })(
             manifest,
             if is_averaging { selected } else { (result / mean).ceil() as u32 },
             around.threads,

@@ -31,8 +31,8 @@ fn pytorch_on(gpu: &str, system: &str, architecture: &str) -> Option<String> {
     is_nvidia.then(|| {
         format!(
             "PyTorch trains a language model an estimated 2 to 3 times as fast on an NVIDIA GPU. To use it, {install}. Then install \
-             the Driftless Python package, run `pip install numpy safetensors accelerate peft transformers`, and join with \
-             `python -m driftless join INVITATION`"
+             the Driftless wheel in the same environment, and run `pip install numpy safetensors accelerate peft transformers`. Its \
+             `driftless` then chooses PyTorch"
         )
     })
 }

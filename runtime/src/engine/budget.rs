@@ -122,7 +122,14 @@ impl Budget {
         let (least, ample) = (with(1), with(threads));
         let most = if least <= self.preferred() { self.preferred() } else { self.limit.max(least) };
         let fitting = (1..=threads).rfind(|threads| with(*threads) <= most).unwrap_or(threads);
-        (fitting, Need { bytes: with(fitting), least, ample, has_shared_gpu: false })
+        let kept = self.for_activations(manifest, threads);
+        (fitting, Need { bytes: with(fitting) + kept, least, ample: ample + kept, has_shared_gpu: false })
+    }
+
+    /// The further bytes with which the CPU engine need not recompute activations, or zero if there is no room for them.
+    pub(super) fn for_activations(self, manifest: &Manifest, threads: usize) -> u64 {
+        let further = planner::memory_without_recomputation(manifest, threads as u32);
+        if cpu_bytes(manifest, threads).saturating_add(further) <= self.preferred() { further } else { 0 }
     }
 
     /// Logs what an engine was given, with a warning if that costs much speed.
@@ -147,7 +154,10 @@ impl Budget {
     pub fn estimate(self, manifest: &Manifest, compute: &Compute, planned: u64) -> Need {
         let (_, on_cpu) = self.on_cpu(manifest, compute.threads);
         let need = self.estimate_gpu(manifest, compute).unwrap_or(on_cpu);
-        Need { bytes: need.bytes.saturating_add(planned).saturating_sub(on_cpu.ample), ..need }
+        Need {
+            bytes: need.bytes.saturating_add(planned).saturating_sub(cpu_bytes(manifest, compute.threads)),
+            ..need
+        }
     }
 
     /// `None` if the CPU would train.
@@ -174,6 +184,12 @@ pub(super) fn on_gpu(manifest: &Manifest, gpu: GpuMemory) -> Need {
     let [bytes, least, ample] = [gpu.bytes, gpu.least, gpu.ample]
         .map(|bytes| host.saturating_add(if gpu.is_shared { bytes } else { 0 }).max(fallback));
     Need { bytes, least, ample, has_shared_gpu: gpu.is_shared }
+}
+
+/// The need of a peer that only follows.
+pub(super) fn to_follow(manifest: &Manifest, threads: usize) -> Need {
+    let bytes = planner::memory_to_follow(manifest, contributors(manifest), threads as u32).total();
+    Need { bytes, least: bytes, ample: bytes, has_shared_gpu: false }
 }
 
 /// The node's own part: the program, the replicated state and the updates.
@@ -213,6 +229,18 @@ mod tests {
             [threads(9000, 9000), threads(2000, 9000), threads(9000, 2100), threads(500, 9000)],
             [8, 2, 2, 1]
         );
+    }
+
+    #[test]
+    fn activations_are_recomputed_only_if_memory_is_short() {
+        let committee = Committee::Steward { key: Default::default() };
+        let mut manifest = Manifest::preset("gpt:small")
+            .unwrap()
+            .manifest(committee, Data::Private { max_tokens_per_slot: 1 });
+        manifest.training.batch = 256;
+        // A thread has 16,384 positions of 384 channels. Six blocks keep 12 values each, or else their inputs and one block's 12.
+        let kept = |free: u64| Budget { limit: u64::MAX, free: free * MB }.for_activations(&manifest, 1) / MB;
+        assert_eq!([kept(1500), kept(9000)], [0, 1362]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::gpu_driver::{self, DriverError};
 use super::preparation;
 
 const NO_VULKAN: &str = "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
-                         NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or use CUDA with `python -m driftless join`";
+                         NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or install the Python package to use CUDA";
 
 /// A device as given on the command line: `auto`, `cpu`, `gpu`, or `gpu:` with a GPU's number or part of its
 /// name.

@@ -141,7 +141,8 @@ pub fn map_base(path: Option<&Path>, shape: &Shape) -> Result<Option<MappedModel
     path.zip(whole).map(|(path, whole)| MappedModel::of_file(path, &whole.into())).transpose()
 }
 
-fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
+#[doc(hidden)]
+pub fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
     // With a one-byte method the session updates the parameters itself.
     let optimizer = if manifest.method.is_lockstep() { Optimizer::None } else { optimizer_of(manifest) };
     EngineOptions { threads, batch: manifest.training.batch as usize, optimizer }
@@ -150,15 +151,17 @@ fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
 impl TrainerEngine {
     /// An engine for a session's model and hyperparameters.
     pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
-        TrainerEngine::with_base(charter, data, compute, None)
+        TrainerEngine::with_base(charter, data, compute, None, true)
     }
 
-    /// The same with the file of a frozen base model, which a GPU then holds in the file's precision.
+    /// The same with the file of a frozen base model, which a GPU then holds in the file's precision. Unless this peer `trains`, the
+    /// engine only evaluates, and takes a GPU only on request.
     pub(crate) fn with_base(
         charter: &Charter,
         data: Data,
         compute: &Compute,
         base: Option<PathBuf>,
+        trains: bool,
     ) -> Result<TrainerEngine, EngineSetupError> {
         if let Held::ByAll { samples_per_epoch: expected, .. } = charter.manifest.data.held()
             && expected != data.samples()
@@ -166,11 +169,24 @@ impl TrainerEngine {
             return Err(EngineSetupError::Samples { expected, found: data.samples() });
         }
         let (manifest, budget) = (&charter.manifest, Budget::of(charter.session));
-        let (threads, on_cpu) = budget.on_cpu(manifest, compute.threads);
+        let compute = &match compute.device {
+            device::Device::Auto if !trains => Compute { device: device::Device::Cpu, ..compute.clone() },
+            _ => compute.clone(),
+        };
+        let (threads, on_cpu) = match trains {
+            true => budget.on_cpu(manifest, compute.threads),
+            false => (compute.threads, budget::to_follow(manifest, compute.threads)),
+        };
         let gpu_budget = budget.for_gpu(budget::node_bytes(manifest));
         let trained = trained_shape_of(&charter.manifest.model);
         let mapped = map_base(base.as_deref(), trained.shape())?;
-        let engine = compute.engine_for(trained, options_of(manifest, threads), mapped, gpu_budget)?;
+        let mut engine = compute.engine_for(trained, options_of(manifest, threads), mapped, gpu_budget)?;
+        if let Engine::Cpu(engine) = &mut engine
+            && trains
+            && budget.for_activations(manifest, compute.threads) > 0
+        {
+            engine.keep_activations();
+        }
         let need = match &engine {
             Engine::Cpu(_) => on_cpu,
             Engine::Gpu(engine) => budget::on_gpu(manifest, engine.memory()),
@@ -223,13 +239,6 @@ impl TrainerEngine {
                 path.display()
             ))),
         }
-    }
-
-    /// Limits the evaluation of a language model to a few seconds' worth of sequences; tables use all rows.
-    fn some_windows(&self) -> Option<u64> {
-        let language = self.trainer.engine().shape().language()?;
-        let each = (language.family.parameter_count() * language.window) as u64;
-        Some((EVALUATED / each).max(1))
     }
 
     /// The number of training rows of a table, or of samples of a text dataset.
@@ -326,6 +335,12 @@ impl From<StoreError> for EngineFailure {
 
 /// Evaluation budget during a session, in tokens times parameters; `driftless eval` has no limit.
 const EVALUATED: u64 = 1 << 40;
+
+/// Limits the evaluation of a language model to a few seconds' worth of sequences; tables use all rows.
+pub(crate) fn evaluated_windows(shape: &Shape) -> Option<u64> {
+    let language = shape.language()?;
+    Some((EVALUATED / (language.family.parameter_count() * language.window) as u64).max(1))
+}
 
 /// Warm-up steps of a fresh optimizer, when the session's schedule has no warm-up left.
 pub const RAMP: u32 = 20;

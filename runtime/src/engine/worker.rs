@@ -170,7 +170,9 @@ impl worker::Engine for TrainerEngine {
 
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
         self.unchanged()?;
-        let found = self.trainer.evaluate(windows.or_else(|| self.some_windows()));
+        let found = self
+            .trainer
+            .evaluate(windows.or_else(|| super::evaluated_windows(self.trainer.engine().shape())));
         let found = found.map_err(|error| self.failed(error))?;
         Ok(Evaluation { loss: found.loss, accuracy: found.accuracy })
     }

@@ -106,6 +106,16 @@ impl Summary {
         limit.min(if is_private { (2 * longest).next_power_of_two() } else { longest.next_multiple_of(STEP) })
     }
 
+    /// The packed rows of this context length that hold about this many samples; at least one.
+    pub fn rows_for(&self, samples: u32, context: usize) -> u32 {
+        let lengths = self
+            .extents
+            .iter()
+            .map(|extent| if extent.is_document { context } else { context.min(extent.last + 1) });
+        let mean = lengths.sum::<usize>() as f64 / self.extents.len().max(1) as f64;
+        (f64::from(samples) * mean / context as f64).round().max(1.0) as u32
+    }
+
     /// The lines that describe the dataset at this context length, followed by the warnings.
     ///
     /// # Errors

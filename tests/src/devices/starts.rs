@@ -81,7 +81,12 @@ fn a_model_that_does_not_fit_is_refused_before_anything_is_compiled() {
     let new = format!("{NEW} --model gpt:2-4-256-64 --batch 4 --device gpu");
     fails(
         node.command(&new).env("STAND_IN_MIB", "100"),
-        &["does not have enough memory", "less is free", "--device cpu"],
+        &[
+            "has 105 MB, but this session needs",
+            "does not have enough memory",
+            "less is free",
+            "--device cpu",
+        ],
     );
     node.run("set --memory 550MB");
     fails(node.command("run").env("STAND_IN_SHARED", "1"), &["it needs", "driftless set --memory"]);

@@ -48,6 +48,11 @@ enum BoundModel<'a> {
 }
 
 impl TextPasses {
+    /// Replaces the buffers by those of a pass that recomputes nothing.
+    pub(super) fn keep_activations(&mut self, shape: &LanguageShape) {
+        self.activations = Activations::new(Sizes::from(shape), self.activations.rows, Keep::Everything);
+    }
+
     /// For passes over at most `rows` positions.
     pub(super) fn new(shape: &LanguageShape, token_rows: Option<TokenLayout>, rows: usize) -> TextPasses {
         let family = match shape.family {

@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::ArgPredicate;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
-use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::agreed::manifest::Manifest;
 
 use super::{open_sessions, replying};
 use crate::cli::costs::{Costs, DatasetCopy};
@@ -17,7 +17,8 @@ use crate::creation::original;
 use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
 use crate::daemon::model_sources::ModelSources;
-use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
+use crate::daemon::pytorch::{self, Choice, Inputs};
+use crate::daemon::settings::{Config, SettingsWithProxy};
 use crate::daemon::{reach, saved};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
@@ -26,8 +27,8 @@ use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::{advice, gpu_driver};
 use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
-use driftless_runtime::store::Folder;
 use driftless_runtime::store::size::folder_size;
+use driftless_runtime::store::{Folder, SessionFolder};
 
 #[doc(hidden)]
 pub use crate::cli::released::JoinArguments;
@@ -87,7 +88,7 @@ pub(crate) struct Options {
     /// Join even if the estimate exceeds the free disk space, the free memory or a limit.
     #[arg(long)]
     pub force: bool,
-    /// Let a training script do the training, instead of the built-in engine. `python -m driftless join` passes this.
+    /// Let a training script do the training, instead of an engine that this command starts. `python -m driftless join` passes this.
     #[arg(long, conflicts_with = "follow")]
     pub script: bool,
     /// Download and keep all shards of a large dataset, so that the others can train while the creator is offline [default:
@@ -138,37 +139,50 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         Host::Other(_) => {}
     }
     let (is_known, mut has_replied) = (own.exists(), false);
-    let (manifest, costs) = match is_known {
+    let (manifest, inspection) = match is_known {
         true => (own.manifest()?, None),
         false => {
-            let copy = DatasetCopy { is_given: !options.data.is_empty(), is_whole: options.keep_dataset };
             say_contacting(&invitation, output);
             let inspection;
             (inspection, has_replied) = replying::inspect(&mut host, &invitation, options, output).await?;
-            let (manifest, costs) =
-                costs_of(&inspection, &invitation, &config, copy, options.script, (&sources, host.folder()))?;
-            (manifest, Some(costs))
+            (inspection.manifest(&invitation)?, Some(inspection))
         }
     };
     if options.terms.show_terms {
         return terms::show(&own, &manifest, &options.terms, options.privacy.budget(), output);
     }
-    if options.base.is_some() && !original::is_needed(manifest.manifest()) {
+    let recipe = manifest.manifest().extensions().recipe.filter(|_| config.contribute && !options.script);
+    if options.base.is_some() && !original::is_needed(manifest.manifest()) && recipe.is_none() {
         return Err(CommandError::Usage(
             "--base applies only to a session that begins with a pretrained model's weights".into(),
         ));
     }
+    let pytorch = match options.script {
+        true => None,
+        false => host.wait_for(&invitation, engine_of(manifest.manifest(), &own, &typed, &config)).await??,
+    };
+    let needs_inputs = recipe.is_some()
+        && (Inputs::read(&own).is_none() || options.base.is_some() || !options.data.is_empty());
+    if needs_inputs {
+        check_inputs(manifest.manifest(), options, &sources)?;
+    }
     let mut shown = None;
-    if let Some(costs) = costs {
+    if let Some(inspection) = inspection {
+        let copy = DatasetCopy {
+            is_given: !options.data.is_empty() && recipe.is_none(),
+            is_whole: options.keep_dataset,
+        };
+        let costs = costs_of(
+            &inspection,
+            &invitation,
+            &config,
+            copy,
+            (options.script, pytorch),
+            (&sources, host.folder()),
+        )?;
         output.note(&costs.text());
-        let may_use_gpu = !options.script && !options.follow && options.network.device != Some(Device::Cpu);
-        let suits_pytorch =
-            manifest.manifest().model.is_of_texts() && manifest.manifest().method.takes_optimizer_steps();
-        if may_use_gpu
-            && suits_pytorch
-            && let Some(advice) = advice::pytorch(gpu_driver::find(&Device::Auto).ok().flatten().as_ref())
-        {
-            output.note(&format!("note: {advice}"));
+        if config.contribute && !options.script && pytorch.is_none() {
+            advise(manifest.manifest(), &typed, &config, output);
         }
         if !options.force {
             costs.check(host.folder(), folder_size(own.path()))?;
@@ -212,8 +226,24 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             .map_err(crate::terminal::files::failed(own.path()))?;
         own.keep_private_data(&[])?;
     }
-    host.download(&invitation, (&options.data, &options.columns.names), sources, &typed, output).await?;
-    options.base.iter().try_for_each(|folder| original::remember(&own, folder))?;
+    let mut inputs = None;
+    if let Some(recipe) = recipe.as_ref().filter(|_| needs_inputs) {
+        let hub = typed.clone().hub(Some(config.node.dir.clone()), output);
+        let model = host
+            .wait_for(&invitation, sources.for_pytorch(&hub, manifest.manifest(), recipe.model_bytes))
+            .await??;
+        inputs = Some(Inputs {
+            model,
+            data: options.data.clone(),
+            columns: options.columns.names.clone(),
+            validation: None,
+        });
+    }
+    // The trainer reads the dataset of a session with a recipe.
+    let data =
+        if recipe.is_some() { (&[][..], &[][..]) } else { (&options.data[..], &options.columns.names[..]) };
+    host.download(&invitation, data, sources, &typed, output).await?;
+    inputs.map(|inputs| inputs.write(&own)).transpose()?;
     // After a restart, the inviter needs the port that the reply has named.
     has_replied.then(|| reach::publish_if_open(&own, manifest.manifest())).transpose()?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
@@ -222,7 +252,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     options.network.keep_tensorboard(&own)?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {
-        Host::Other(node) => node.open(&own, &Settings::default(), options.script, output).await,
+        Host::Other(node) => node.open(&own, &SettingsWithProxy::default(), options.script, output).await,
         Host::Own(mut foreground) => {
             let session = foreground.add(&own, SettingsWithProxy::default(), options.script)?;
             foreground.resume(session).await?;
@@ -238,6 +268,52 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
 }
 
+/// PyTorch, if this peer will train with it.
+async fn engine_of(
+    manifest: &Manifest,
+    own: &SessionFolder,
+    typed: &SettingsWithProxy,
+    config: &Config,
+) -> Result<Option<Choice>, CommandError> {
+    if !config.contribute {
+        return Ok(None);
+    }
+    pytorch::choose(
+        manifest,
+        own,
+        typed.or_those_of(&config.node.dir)?.engine,
+        (&config.compute.device, config.stand),
+    )
+    .await
+}
+
+/// Checks that this peer has what the trainer of a session with a recipe reads.
+fn check_inputs(manifest: &Manifest, options: &Options, sources: &ModelSources) -> Result<(), CommandError> {
+    match (manifest.data.is_private(), options.data.is_empty()) {
+        (true, true) => Err(NodeError::PrivateData.into()),
+        (false, false) => Err(CommandError::Usage(
+            "this session sends its own dataset to every peer; leave out --data".into(),
+        )),
+        _ => sources.check_for_pytorch(manifest),
+    }
+}
+
+/// Names the way to train that this command cannot take by itself. The Python package, which asks for JSON, knows it already.
+fn advise(manifest: &Manifest, typed: &SettingsWithProxy, config: &Config, output: Output) {
+    if manifest.model.is_external() && !output.is_json() {
+        output.note(
+            "note: a script trains this session, and this command would only wait for it. Ask the creator for that script, or for \
+             the options of `python -m driftless finetune --join INVITATION`",
+        );
+    }
+    let is_open =
+        pytorch::suits_both(manifest) && typed.engine.is_none() && config.compute.device != Device::Cpu;
+    if is_open && let Some(advice) = advice::pytorch(gpu_driver::find(&Device::Auto).ok().flatten().as_ref())
+    {
+        output.note(&format!("note: {advice}"));
+    }
+}
+
 fn say_contacting(invitation: &Invitation, output: Output) {
     output.note("contacting the peers listed in the invitation");
     if let Some(note) = private_addresses_note(invitation) {
@@ -245,19 +321,19 @@ fn say_contacting(invitation: &Invitation, output: Output) {
     }
 }
 
-/// An invitation's manifest, and an estimate of what its session would cost.
+/// An estimate of what an invitation's session would cost.
 fn costs_of(
     inspection: &Inspection,
     invitation: &Invitation,
     config: &Config,
     copy: DatasetCopy,
-    uses_script: bool,
+    engine: (bool, Option<Choice>),
     (sources, home): (&ModelSources, &Folder),
-) -> Result<(SignedManifest, Costs), CommandError> {
+) -> Result<Costs, CommandError> {
     let manifest = inspection.manifest(invitation)?;
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    let costs = Costs::of(&charter, invitation, inspection.activity, config, copy, uses_script);
-    Ok((manifest, costs.with_model(sources.expected(home, &charter))))
+    let costs = Costs::of(&charter, invitation, inspection.activity, config, copy, engine);
+    Ok(costs.with_model(sources.expected(home, &charter)))
 }
 
 /// `driftless plan INVITATION`: shows what `join` would, and fails if the session does not fit.
@@ -268,12 +344,14 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
     say_contacting(&invitation, output);
     let inspection = host.inspect(&invitation, output).await?;
+    let (manifest, own) = (inspection.manifest(&invitation)?, host.folder().session(invitation.session));
+    let pytorch = engine_of(manifest.manifest(), &own, &SettingsWithProxy::default(), &config).await;
     let model = (&ModelSources::new(None, None), host.folder());
-    let (manifest, costs) =
-        costs_of(&inspection, &invitation, &config, DatasetCopy::default(), false, model)?;
-    let own = host.folder().session(invitation.session);
+    let engine = (false, pytorch.as_ref().ok().copied().flatten());
+    let costs = costs_of(&inspection, &invitation, &config, DatasetCopy::default(), engine, model)?;
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;
+    pytorch?;
     costs.check(host.folder(), folder_size(own.path()))
 }
 

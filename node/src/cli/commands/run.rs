@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::cli::flags::NodeFlags;
 use crate::daemon;
+use crate::daemon::settings::SettingsWithProxy;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_runtime::offline;
@@ -48,7 +49,8 @@ pub(crate) async fn run(
         let sessions = chosen.map_or_else(|| folder.sessions(), |session| Ok(vec![session]))?;
         sessions.iter().try_for_each(|session| network.keep_tensorboard(session))?;
     }
-    let (settings, proxy, stun, json) = (typed.settings, typed.proxy, typed.stun, output.is_json());
-    let options = daemon::Options { settings, session, wait, keep_serving, json, proxy, stun, folder_moved };
+    let (SettingsWithProxy { settings, proxy, stun, engine }, json) = (typed, output.is_json());
+    let options =
+        daemon::Options { settings, session, wait, keep_serving, json, proxy, stun, engine, folder_moved };
     daemon::run(dir, options, std::future::pending()).await
 }

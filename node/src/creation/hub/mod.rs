@@ -26,6 +26,8 @@ pub(crate) enum Files {
     Settings,
     /// Those, the weights and the other companion files.
     All,
+    /// The same and a processor's settings, whatever the architecture, unless the weights have more than this many bytes.
+    ForPytorch { most: u64 },
 }
 
 /// Gives the URL of the proxy, if one is set.
@@ -54,9 +56,13 @@ impl Hub {
     /// The folder of a model: `from` itself, or the cached download if it is a name.
     pub(crate) async fn model(&self, from: &Path, files: Files) -> Result<PathBuf, CommandError> {
         match Name::of_model(from) {
-            Some(name) => self.connection()?.model(name, files).await,
+            Some(name) => self.named_model(name, files).await,
             None => Ok(from.to_owned()),
         }
+    }
+
+    pub(crate) async fn named_model(&self, name: Name<'_>, files: Files) -> Result<PathBuf, CommandError> {
+        self.connection()?.model(name, files).await
     }
 
     /// Downloads the configuration and the weights alone of a model that a session names, and returns its folder. The name is
@@ -178,7 +184,9 @@ impl Connection {
         let is_extra = |file: &&String| {
             let is_copy = huggingface::is_vocabulary(file) || huggingface::is_licence(file);
             let is_template = file.starts_with("additional_chat_templates/") && file.ends_with(".jinja");
-            is_template || (is_copy && files == Files::All)
+            let is_of_processor =
+                matches!(files, Files::ForPytorch { .. }) && OF_PROCESSOR.contains(&file.as_str());
+            is_template || is_of_processor || (is_copy && files != Files::Settings)
         };
         for file in names.iter().filter(is_extra) {
             // A cache that lacks these is still enough to train offline.
@@ -186,10 +194,14 @@ impl Connection {
                 self.output.note(&format!("warning: exports will lack one of the model's files: {error}"));
             }
         }
-        if files == Files::All && !is_adapter {
-            // Refuse an unsupported model before the long download.
-            huggingface::read_shape(&folder)?;
-            fetch_weights(&snapshot, u64::MAX).await?;
+        match files {
+            Files::All if !is_adapter => {
+                // Refuse an unsupported model before the long download.
+                huggingface::read_shape(&folder)?;
+                fetch_weights(&snapshot, u64::MAX).await?;
+            }
+            Files::ForPytorch { most } => fetch_weights(&snapshot, most).await?,
+            Files::All | Files::Settings => {}
         }
         snapshot.keep().map(|()| folder)
     }
@@ -250,6 +262,13 @@ impl Connection {
 const CONFIG: &str = "config.json";
 const INDEX: &str = "model.safetensors.index.json";
 const ADAPTER: [&str; 2] = ["adapter_config.json", "adapter_model.safetensors"];
+const OF_PROCESSOR: [&str; 5] = [
+    "processor_config.json",
+    "preprocessor_config.json",
+    "video_preprocessor_config.json",
+    "audio_tokenizer_config.json",
+    "chat_template.json",
+];
 /// The most that a model's configuration, index and headers take.
 const SETTINGS_BYTES: u64 = 8 << 20;
 
@@ -266,6 +285,14 @@ async fn fetch_weights(snapshot: &Snapshot<'_>, most: u64) -> Result<(), Command
         true => Err(CommandError::Failed("its weights are larger than the session's model".into())),
         false => snapshot.fetch(&weights).await,
     }
+}
+
+/// The bytes of the weights in a model's folder, unless one of their files is missing.
+pub(crate) fn weight_bytes(folder: &Path) -> Option<u64> {
+    let size = |file: &str| folder.join(file).metadata().ok().map(|file| file.len());
+    let listed =
+        || huggingface::listed_weights(&folder.join(INDEX)).ok()?.iter().map(|file| size(file)).sum();
+    size("model.safetensors").or_else(listed)
 }
 
 fn is_weights(file: &str) -> bool {

@@ -31,7 +31,13 @@ pub(super) fn with_base(mut model: Pretrained, folder: &Path) -> Result<Pretrain
         }
         _ => PathBuf::from(name),
     };
-    model.lora = model.lora.max(Some(adapter.rank().try_into().unwrap_or(u16::MAX)));
+    let rank = adapter.rank().try_into().unwrap_or(u16::MAX);
+    if model.lora.is_some_and(|given| given < rank) {
+        return Err(CommandError::Usage(format!(
+            "this adapter has rank {rank}; leave out --lora, or give at least that rank"
+        )));
+    }
+    model.lora = model.lora.or(Some(rank));
     model.text.tokenizer =
         model.text.tokenizer.or(Some(folder.join("tokenizer.json")).filter(|path| path.is_file()));
     Ok(Pretrained { adapter: Some(Arc::new(adapter)), ..model })

@@ -10,6 +10,7 @@ pub(crate) mod parent;
 pub(crate) mod preset;
 pub(crate) mod pretrained;
 mod pytorch;
+pub(crate) mod recipe;
 pub(crate) mod schema;
 mod scope;
 pub(crate) mod script;

@@ -70,7 +70,12 @@ pub(in crate::creation) fn pretrained(
 ) -> Result<Draft, CommandError> {
     let mut weights = model.load(request, creator)?;
     let texts = texts::for_model(&mut weights, model, request, creator.scratch)?;
-    let preset = weights.preset(texts.prepared.summary.has_conversations(), creator.output)?;
+    let mut preset = weights.preset(texts.prepared.summary.has_conversations(), creator.output)?;
+    // One long sample lengthens every row, and must not change the number of steps. A site's lengths stay secret.
+    if request.has_newest_rules() && !request.sites.are_private {
+        preset.training.batch =
+            texts.prepared.summary.rows_for(preset.training.batch, preset.model.context() as usize);
+    }
     let Weights { tokenizer, mut parameters, files, .. } = weights;
     if let Some(adapter) = &model.adapter {
         parameters = super::adapter::parameters(adapter, &preset.model, files.base.as_deref())?;
@@ -222,6 +227,5 @@ fn plan_epochs(config: &mut SessionConfig, tokens: u64, epochs: u32, ends: bool)
     config.preset.training.budget_tokens = all;
     config.stop_at = ends.then_some(all);
     let what = if ends { "the session ends" } else { "the learning rate reaches its minimum" };
-    let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
-    format!("note: {what} after {all} tokens ({passes})")
+    format!("note: {what} after {all} tokens ({})", crate::creation::epochs::text(epochs))
 }

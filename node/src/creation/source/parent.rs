@@ -195,7 +195,7 @@ fn add_epochs(
         })?,
     };
     let added = samples.saturating_mul(inherited.model.context().into()).saturating_mul(epochs.into());
-    let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
+    let passes = crate::creation::epochs::text(epochs);
     output.note(&format!(
         "note: the schedule goes on for {added} tokens ({passes}) after the {counted} that are counted"
     ));

@@ -1,4 +1,4 @@
-//! Tells how the Python package fine-tunes a model that the built-in engines do not support.
+//! Tells how the Python package fine-tunes a model that the built-in engines do not support, if `new` cannot start it.
 
 use driftless_compute::huggingface::{HuggingFaceError, Quantization};
 use driftless_protocol::method::codec::Codec;

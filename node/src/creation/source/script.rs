@@ -31,6 +31,8 @@ pub(crate) struct Script {
     pub best_metric: Option<String>,
     pub maximize: bool,
     pub patience: Option<u16>,
+    /// Present if the script is the package's own trainer, which the node starts.
+    pub recipe: Option<Box<super::recipe::Prepared>>,
 }
 
 impl Script {
@@ -81,6 +83,9 @@ impl Script {
             request.validation.as_ref().and_then(|given| given.extension(request.sites.are_private));
         extensions.epoch_samples =
             (request.sites.are_private && request.has_newest_rules()).then_some(samples);
+        if let Some(recipe) = &self.recipe {
+            recipe.extend(&mut extensions, request.sites.are_private, creator.scratch)?;
+        }
         let mut outline = outline(&config, &data);
         outline.set_extensions(extensions);
         sites::set_method(&mut outline, &request.requested(), self.corrects_drift);

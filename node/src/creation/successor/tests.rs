@@ -167,6 +167,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "bounded_gradients",
         "hub_model",
         "imported_adapters",
+        "recipe",
         "drift_correction",
         "best_metric",
         "maximize",

@@ -80,7 +80,7 @@ impl Foreground {
 fn settings_of(handover: &Handover) -> Result<SettingsWithProxy, CommandError> {
     let settings: Settings =
         toml::from_str(&handover.settings).map_err(|error| CommandError::Failed(error.to_string()))?;
-    Ok(settings.into())
+    Ok(SettingsWithProxy { engine: handover.engine, ..settings.into() })
 }
 
 /// Downloads a session, and returns the notes for the user.

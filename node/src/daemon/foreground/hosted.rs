@@ -12,6 +12,7 @@ use super::shown::{Waits, state_label};
 use super::trend::{TREND, Trend};
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
+use crate::daemon::pytorch::Trainer;
 use crate::daemon::settings::SettingsWithProxy;
 use crate::daemon::summary::{History, Summary};
 use crate::error::CommandError;
@@ -41,10 +42,13 @@ pub(super) struct Hosted {
     /// The limit on disk writes, if the user has given one.
     pub writes_per_day: Option<u64>,
     pub uses_script: bool,
+    pub has_chosen_engine: bool,
+    /// Present if this node runs PyTorch for it.
+    pub trainer: Option<Trainer>,
     /// The memory that it cannot train without: with the built-in engine, and with a script.
     least_memory: (u64, u64),
-    /// Whether its engine has to start again under a new memory limit.
-    pub is_resizing: bool,
+    /// Whether its engine has to start again, as under a new memory limit.
+    pub must_restart: bool,
     /// The user's own pause.
     pub pause: Option<Pause>,
     /// What keeps it from training, and since when.
@@ -95,11 +99,13 @@ impl Hosted {
             options,
             writes_per_day: None,
             uses_script: false,
+            has_chosen_engine: false,
+            trainer: None,
             least_memory: (
                 planner::memory(&manifest, 1, 1).held(),
                 planner::memory_without_engine(&manifest, 1).held(),
             ),
-            is_resizing: false,
+            must_restart: false,
             manifest,
             folder: folder.clone(),
             pause: folder.pause(),
@@ -165,14 +171,19 @@ impl Hosted {
         self.outcome.is_none()
     }
 
+    /// Whether the user's script trains it, whose loop a restart would end.
     pub(super) fn has_script(&self) -> bool {
-        self.uses_script || self.manifest.model.is_external()
+        self.uses_script || (self.manifest.model.is_external() && self.trainer.is_none())
     }
 
     pub(super) fn demand(&self) -> Demand<'_> {
         Demand {
             session: &self.id,
-            memory: if self.uses_script { self.least_memory.1 } else { self.least_memory.0 },
+            memory: if self.uses_script || self.trainer.is_some() || !self.options.contribute {
+                self.least_memory.1
+            } else {
+                self.least_memory.0
+            },
             writes_per_day: self.writes_per_day,
             has_script: self.has_script() && !driftless_platform::machine::has_companions(),
         }
@@ -250,8 +261,7 @@ impl Hosted {
             running.trimmed = Instant::now();
         }
         let is_long = self.hold.as_ref().is_some_and(|(_, since)| since.elapsed() >= LONG_PAUSE);
-        let engine_is_wrong = if running.has_engine { is_long || self.is_resizing } else { wants_engine };
-        // A restart would end a script's training loop.
+        let engine_is_wrong = if running.has_engine { is_long || self.must_restart } else { wants_engine };
         let restarts = !has_script
             && (engine_is_wrong || running.fixed != (self.options.caps, self.options.writes_per_day));
         if (is_offline || restarts) && !self.is_ending {
@@ -283,9 +293,18 @@ impl Hosted {
         })
     }
 
-    /// The explanation to show instead of the session's own, which takes every pause for the user's.
+    /// The explanation to show instead of the session's own, which takes every pause for the user's, and every trainer
+    /// for a script.
     pub(super) fn instead_of(&self, wait: Option<&Wait>) -> Option<Wait> {
-        self.held().filter(|_| wait.is_some_and(|wait| wait.matter == Matter::Paused) && self.pause.is_none())
+        let wait = wait.filter(|wait| wait.matter == Matter::Paused && self.pause.is_none())?;
+        let loading = || Wait {
+            what: "PyTorch is loading the model".into(),
+            mends_itself: true,
+            advice: Vec::new(),
+            ..wait.clone()
+        };
+        self.held()
+            .or_else(|| self.trainer.as_ref().filter(|trainer| !trainer.has_trained).map(|_| loading()))
     }
 
     /// Its status, unless it is offline or loading.

@@ -5,6 +5,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `hosted`, `steering` | each session's state, and how pauses and limits change it |
+//! | `engines` | whether PyTorch trains a session |
 //! | `asked`, `changing`, `resetting`, `revoking`, `handover` | requests from other commands |
 //! | `reaching` | port mappings, and who can reach the node |
 //! | `opening`, `display`, `shown`, `forecast`, `trend` | the terminal |
@@ -14,6 +15,7 @@ mod asked;
 mod awaiting;
 mod changing;
 mod display;
+mod engines;
 mod forecast;
 mod handover;
 mod hosted;
@@ -252,6 +254,7 @@ impl Foreground {
                 Some(news) = self.inbox.recv() => self.take(news).await,
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 _ = tick.tick() => {
+                    self.replace_failed_trainers().await;
                     self.steer().await;
                     self.serve_deferred().await;
                     self.report_reach();
@@ -284,6 +287,11 @@ impl Foreground {
         match news {
             News::Line { session, line, quiet } => self.report(session, *line, quiet),
             News::Ended(session, outcome) => {
+                if let Some(trainer) =
+                    self.sessions.get_mut(&session).and_then(|hosted| hosted.trainer.as_mut())
+                {
+                    trainer.close().await;
+                }
                 let pauses = |hosted: &Hosted| {
                     !hosted.is_ending && hosted.running.as_ref().is_some_and(|running| running.is_closing)
                 };
@@ -302,7 +310,11 @@ impl Foreground {
     fn report(&mut self, session: Hash, mut line: Line, quiet: bool) {
         let mut warning = None;
         match (&mut line.report, self.sessions.get_mut(&session)) {
-            (Report::Trained { steps_per_second, .. }, _) => {
+            (Report::Trained { steps_per_second, .. }, hosted) => {
+                hosted
+                    .and_then(|hosted| hosted.trainer.as_mut())
+                    .into_iter()
+                    .for_each(|trainer| trainer.has_trained = true);
                 if let Some(forecast) = self.forecast.take_if(|_| *steps_per_second > 0.0) {
                     forecast.report(*steps_per_second, self.node.folder(), self.output);
                 }

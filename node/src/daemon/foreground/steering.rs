@@ -107,7 +107,7 @@ impl Foreground {
         let before = self.guard.memory();
         self.guard.change(self.node.folder(), changes)?;
         for (session, hosted) in self.sessions.iter_mut().filter(|_| before != self.guard.memory()) {
-            hosted.is_resizing |=
+            hosted.must_restart |=
                 need_of(*session).is_some_and(|need| need.changes_with(before, self.guard.memory()));
         }
         self.limits.send_replace(self.guard.limits().clone());
@@ -140,7 +140,10 @@ impl Foreground {
         if self.readings.has_changed().unwrap_or(false) {
             self.guard.observe(Instant::now(), *self.readings.borrow_and_update());
         }
-        if self.sessions.values().any(|hosted| hosted.is_resizing && hosted.is_live() && !hosted.is_offline())
+        if self
+            .sessions
+            .values()
+            .any(|hosted| hosted.must_restart && hosted.is_live() && !hosted.is_offline())
         {
             self.guard.forget_memory();
         }
@@ -202,24 +205,32 @@ impl Foreground {
         let (options, has_engine, uses_script) =
             (hosted.options.clone(), hosted.wants_engine(), hosted.uses_script);
         let (_sender, updates) = watch::channel(Opening::new(session, hosted.name(), "reading its files"));
+        let (choosing, has_trainer) =
+            (hosted.choose_engine(self.node.folder().path()), hosted.trainer.is_some());
         let (node, given) = (self.node.clone(), options.clone());
         let opening = async move {
             let folder = node.folder().session(session);
             let _ = tokio::task::spawn_blocking(move || count_earlier_credit(&folder)).await;
-            match (has_engine, uses_script) {
+            let chosen = choosing.await?;
+            let handle = match (has_engine, uses_script || has_trainer || chosen.is_some()) {
                 (false, _) => node.open_without_engine(session, given).await,
                 (true, true) => node.open_for_script(session, given).await,
                 (true, false) => node.open(session, given).await,
-            }
+            };
+            Ok::<_, CommandError>((handle?, chosen))
         };
         let limit = self.guard.memory();
-        let handle = self.meanwhile(updates, false, opening).await??;
+        let (handle, chosen) = self.meanwhile(updates, false, opening).await??;
         let status = handle.status.borrow().clone();
         let hosted = self.sessions.get_mut(&session).ok_or_else(gone)?;
         let earlier = hosted.started(&handle, &options, has_engine);
+        (hosted.has_chosen_engine, hosted.trainer) = (true, hosted.trainer.take().or(chosen));
+        if let Some(trainer) = hosted.trainer.as_mut().filter(|_| has_engine && !hosted.is_ending) {
+            trainer.start(self.node.folder().path(), &hosted.folder, &hosted.manifest, self.output);
+        }
         // The limit may have changed while it was loading.
         let now = self.guard.memory();
-        hosted.is_resizing =
+        hosted.must_restart =
             now != limit && need_of(session).is_some_and(|need| need.changes_with(limit, now));
         if hosted.is_ending {
             // It was stopped while it was loading.

@@ -25,7 +25,7 @@ impl SettingsWithProxy {
             upnp: self.settings.upnp.take(),
             ..Settings::default()
         };
-        (SettingsWithProxy { settings, proxy: self.proxy.take(), stun: self.stun.take() }, self)
+        (SettingsWithProxy { settings, proxy: self.proxy.take(), stun: self.stun.take(), engine: None }, self)
     }
 
     /// The settings that belong to a session.

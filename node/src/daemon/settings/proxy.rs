@@ -10,6 +10,7 @@ use super::network::NONE;
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
 use crate::creation::hub::Hub;
 use crate::daemon::limits::Limits;
+use crate::daemon::pytorch::EngineName;
 use crate::terminal::output::Output;
 use driftless_network::control::{InvalidProxy, Proxy};
 
@@ -21,6 +22,7 @@ pub(crate) struct SettingsWithProxy {
     pub proxy: Option<ProxySetting>,
     /// A STUN server, or `none` to override a stored one.
     pub stun: Option<String>,
+    pub engine: Option<EngineName>,
 }
 
 impl From<Settings> for SettingsWithProxy {
@@ -36,16 +38,23 @@ impl SettingsWithProxy {
         struct Added {
             proxy: Option<ProxySetting>,
             stun: Option<String>,
+            engine: Option<EngineName>,
         }
         // A flattened `Settings` would accept unknown keys, and its errors would have no line numbers.
         read_toml(path, |text| {
-            let Added { proxy, stun } = toml::from_str(text)?;
+            let Added { proxy, stun, engine } = toml::from_str(text)?;
             let mut table = DeTable::parse(text)?;
             table.get_mut().remove("proxy");
             table.get_mut().remove("stun");
+            table.get_mut().remove("engine");
             // `SiteRules` reads this table.
             table.get_mut().remove("site");
-            Ok(SettingsWithProxy { settings: Settings::deserialize(Deserializer::from(table))?, proxy, stun })
+            Ok(SettingsWithProxy {
+                settings: Settings::deserialize(Deserializer::from(table))?,
+                proxy,
+                stun,
+                engine,
+            })
         })
     }
 
@@ -55,6 +64,7 @@ impl SettingsWithProxy {
             settings: self.settings.or(other.settings),
             proxy: self.proxy.or(other.proxy),
             stun: self.stun.or(other.stun),
+            engine: self.engine.or(other.engine),
         }
     }
 
@@ -143,7 +153,7 @@ mod tests {
         Ok(SettingsWithProxy {
             settings: Settings { threads: Some(3), ..Settings::default() },
             proxy,
-            stun: None,
+            ..SettingsWithProxy::default()
         })
     }
 

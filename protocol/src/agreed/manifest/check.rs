@@ -404,7 +404,7 @@ fn check_files(files: &[DataFile], samples: u64) -> Result<(), ManifestError> {
     need(names.len() == files.len(), "data.public.files", found, "a list without duplicate names")
 }
 
-fn check_file(file: &DataFile) -> Result<(), ManifestError> {
+pub(super) fn check_file(file: &DataFile) -> Result<(), ManifestError> {
     // The name becomes a file's name in a joiner's folder.
     let name =
         is_printable(&file.name, 255) && !file.name.contains(['/', '\\', ':']) && !file.name.starts_with('.');

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::need;
 use super::planned_link::PlannedLink;
-use super::{Admission, DataFile, FastRounds, HeldOut, Manifest, ManifestError, Origin, Schema};
+use super::{Admission, DataFile, FastRounds, HeldOut, Manifest, ManifestError, Origin, Recipe, Schema};
 use crate::agreed::committee::{Committee, MAX_SEATS};
 use crate::agreed::election::FEWEST;
 use crate::agreed::membership::MAX_MEMBERS;
@@ -110,6 +110,8 @@ pub struct Extensions {
     pub hub_model: Option<String>,
     /// With LoRA, the adapters start from the origin's pages, not from the seed.
     pub imported_adapters: bool,
+    /// How peers build an external model from a pretrained one, so that they need no script.
+    pub recipe: Option<Recipe>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -132,7 +134,7 @@ pub struct TimedRounds {
     /// A round takes at least this long, unless the session would then have too few.
     #[serde(with = "super::text::span")]
     pub time: Span,
-    /// The members that do most of the work take at least this many steps in a round.
+    /// The fastest members take at least this many steps in a round.
     pub steps: u32,
 }
 
@@ -200,6 +202,7 @@ impl Extensible for Extensions {
             bounded_gradients,
             hub_model,
             imported_adapters,
+            recipe,
             #[cfg(test)]
             example,
         } = self;
@@ -244,6 +247,7 @@ impl Extensible for Extensions {
             Field { name: "bounded_gradients", since: Version(0, 5, 0), value: bounded_gradients },
             Field { name: "hub_model", since: Version(0, 5, 0), value: hub_model },
             Field { name: "imported_adapters", since: Version(0, 5, 0), value: imported_adapters },
+            Field { name: "recipe", since: Version(0, 5, 0), value: recipe },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -378,6 +382,7 @@ impl Manifest {
         } = self.extensions();
         planned_link.map_or(Ok(()), PlannedLink::check)?;
         self.extensions().validation.map_or(Ok(()), HeldOut::check)?;
+        self.extensions().recipe.map_or(Ok(()), |recipe| recipe.check(self))?;
         let name = self.extensions().hub_model.unwrap_or_default();
         let is_name = name.len() <= 256 && name.bytes().all(|sign| sign.is_ascii_graphic());
         need(
@@ -444,6 +449,13 @@ impl Manifest {
             "set",
             allowed,
         )
+    }
+
+    /// The files that the extensions name.
+    #[doc(hidden)]
+    pub fn further_files(&self) -> Vec<DataFile> {
+        let Extensions { copied_files, recipe, .. } = self.extensions();
+        copied_files.into_iter().chain(recipe.and_then(|recipe| recipe.samples)).collect()
     }
 
     /// Replaces the extensions. Any but the defaults need rules 7.

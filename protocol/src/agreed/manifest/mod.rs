@@ -33,6 +33,7 @@ mod masked;
 mod origin;
 mod planned_link;
 mod preset;
+mod recipe;
 mod rules;
 mod schema;
 mod signed;
@@ -67,6 +68,8 @@ pub use origin::{Accompanied, Origin, Parent};
 #[doc(hidden)]
 pub use planned_link::PlannedLink;
 pub use preset::Preset;
+#[doc(hidden)]
+pub use recipe::Recipe;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
 pub use schema::{Bins, Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
 pub use schema::{Gaps as MissingValues, Houses as Sites};

@@ -63,7 +63,7 @@ pub fn find(device: &Device) -> Result<Option<DetectedGpu>, DriverError<GpuError
 
 /// Whether the system has a GPU device file, or the user names a driver. Otherwise probing drivers wastes a second, and some of
 /// them complain about the missing display.
-fn may_have_gpu() -> bool {
+pub fn may_have_gpu() -> bool {
     !cfg!(target_os = "linux")
         || ["/dev/dri", "/dev/nvidiactl", "/dev/dxg"].iter().any(|device| Path::new(device).exists())
         || std::env::var_os("VK_DRIVER_FILES").is_some()

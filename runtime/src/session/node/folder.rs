@@ -22,8 +22,8 @@ pub struct SessionFiles {
     pub tokenizer: Option<PathBuf>,
     /// The pages that the manifest's origin names: an imported model's, or another session's.
     pub pages: Vec<Page>,
-    /// The model's token and chat template settings. The file of the extension `copied_files` is in the same folder, and
-    /// has its hash as its name.
+    /// The model's token and chat template settings. The files that the manifest's extensions name are in the same folder,
+    /// and have their hashes as their names.
     pub companions: Option<PathBuf>,
     /// The LoRA base model.
     pub base: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub fn create_folder(
             insert(&blobs, path, &file.name, file.root)?;
         }
     }
-    if let Some((file, beside)) = charter.manifest.extensions().copied_files.zip(files.companions.as_ref()) {
+    for (file, beside) in charter.manifest.further_files().into_iter().zip(files.companions.iter().cycle()) {
         insert(&blobs, &beside.with_file_name(file.root.to_string()), &file.name, file.root)?;
     }
     for page in &files.pages {

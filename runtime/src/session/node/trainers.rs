@@ -20,6 +20,7 @@ use crate::engine::table::TableReader;
 use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in, tensor_table};
+use crate::engine::{evaluated_windows, shape_of};
 use crate::privacy::{DatasetSize, Disclosure};
 
 /// A session's running trainer.
@@ -43,7 +44,7 @@ impl Node {
             true if contributes => script(prepared, &compute, answers),
             true => Ok(Trainer::default()),
             false if !contributes && prepared.folder.has_no_data() => Ok(Trainer::default()),
-            false => built_in(prepared, &compute, answers),
+            false => built_in(prepared, &compute, contributes, answers),
         };
         self.run(session, options, Box::new(start)).await
     }
@@ -121,7 +122,12 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
     Ok((data, files))
 }
 
-fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
+fn built_in(
+    prepared: &Prepared,
+    compute: &Compute,
+    trains: bool,
+    answers: Sender<Input>,
+) -> Result<Trainer, NodeError> {
     let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
     let (data, files) = dataset(prepared)?;
     let validator = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
@@ -146,7 +152,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
     // DP-SGD computes one record at a time, which a GPU or more threads would only slow down.
     let compute = if prepared.site.protects_records() { &Compute::cpu(1) } else { compute };
     let base = manifest.origin.base().map(|base| store.reader().blobs().path(&base.root));
-    let mut engine = TrainerEngine::with_base(&prepared.charter, data, compute, base)?;
+    let mut engine = TrainerEngine::with_base(&prepared.charter, data, compute, base, trains)?;
     engine.save_in(store.engine_files());
     if manifest.data.is_private() && manifest.model.is_of_texts() {
         engine.watch(&files);
@@ -177,7 +183,10 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
         Some((Data::Texts(corpus), _)) => {
             let rows = corpus.samples();
             prepared.site.set_training_rows(rows);
-            (Batches::Tokens(Box::new(corpus)), Some(rows))
+            (
+                Batches::Tokens(Box::new(corpus), evaluated_windows(&shape_of(&manifest.model)).unwrap_or(1)),
+                Some(rows),
+            )
         }
         _ => (Batches::Indices, None),
     };

@@ -5,12 +5,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use driftless_output::ModelFolder;
 use safetensors::Dtype;
 use safetensors::tensor::TensorView;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::{Options, external, stage};
+use crate::creation::original;
+use crate::daemon::pytorch::{Inputs, Package};
 use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -35,7 +38,11 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     }
     let (out, folder) = (&options.out, stage(offline, options)?);
     copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
-    let Some(base) = &options.adapters else {
+    let Some(base) = options.adapters.clone() else {
+        if let Some(inputs) = Inputs::read(&offline.folder).filter(|_| has_adapters && !options.unmerged) {
+            merge(offline, &inputs.model, folder.staging(), output)?;
+            return finish(offline, folder, out, "a model that transformers can load", output);
+        }
         if !folder.staging().join("config.json").exists() {
             let other = if has_adapters { ", and `export --adapters` one that PEFT loads" } else { "" };
             output
@@ -43,17 +50,45 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         }
         return external::run(offline, options, folder, output);
     };
-    write_adapters(offline, base, folder.staging())?;
+    let base =
+        Some(base).filter(|base| !base.is_empty()).or_else(|| original::name(&offline.charter.manifest));
+    write_adapters(offline, &base.unwrap_or_default(), folder.staging())?;
+    finish(offline, folder, out, "an adapter that PEFT can load", output)
+}
+
+/// Lets the Python package merge the adapters into the `model` that this peer has trained them on.
+fn merge(offline: &Offline, model: &Path, into: &Path, output: Output) -> Result<(), CommandError> {
+    let adapter = tempfile::tempdir_in(into).map_err(files::failed(into))?;
+    write_adapters(offline, "", adapter.path())?;
+    let arguments = [
+        "merge".into(),
+        "--from".into(),
+        model.into(),
+        "--adapter".into(),
+        adapter.path().into(),
+        "--out".into(),
+        into.into(),
+    ];
+    let merging = async { Package::find().await?.ask::<()>(&arguments, |line| output.note(line)).await };
+    let merged = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(merging));
+    merged.map_err(|reason| {
+        CommandError::Failed(format!("cannot merge the adapters, which --adapters exports alone: {reason}"))
+    })
+}
+
+fn finish(
+    offline: &Offline,
+    folder: ModelFolder,
+    out: &Path,
+    what: &str,
+    output: Output,
+) -> Result<(), CommandError> {
     files::commit(folder, out, output)?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
     output.result(&object, || {
-        format!(
-            "wrote {} (height {height}, state {}): an adapter that PEFT can load",
-            out.display(),
-            digest.short()
-        )
+        format!("wrote {} (height {height}, state {}): {what}", out.display(), digest.short())
     });
     Ok(())
 }

@@ -56,6 +56,9 @@ pub(crate) struct Options {
     /// folder that was given to `new` or `join`, or the Hugging Face cache, or else the quantized weights].
     #[arg(long, value_name = "DIR", conflicts_with = "adapters")]
     pub base: Option<PathBuf>,
+    /// Write a script's tensors as the session has them, which is what the package's trainer loads.
+    #[arg(long, hide = true)]
+    pub unmerged: bool,
     #[command(flatten)]
     pub earlier: EarlierFlags,
     /// List everybody who contributed in the model card, also past members, by their chosen name and their key.
@@ -76,9 +79,10 @@ pub enum NumberType {
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline =
         state_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
-    if options.base.is_some() && offline.base().is_none() {
+    if options.base.is_some() && (options.adapters.is_some() || model_card::base_bits(&offline).is_none()) {
         return Err(CommandError::Usage(
-            "--base applies only to a session that `new --lora` has created".into(),
+            "--base applies only to the merged model of a built-in session with --base-bits; leave it out"
+                .into(),
         ));
     }
     if offline.charter.manifest.model.is_external() {

@@ -148,7 +148,7 @@ fn card(offline: &Offline, options: &Options, merged_into: Option<&str>) -> Resu
 }
 
 /// The value of `--base-bits`, if it was given.
-fn base_bits(offline: &Offline) -> Option<u8> {
+pub(super) fn base_bits(offline: &Offline) -> Option<u8> {
     let shape = shape_of(&offline.charter.manifest.model);
     Some(if map_base(offline.base().as_deref(), &shape).ok()??.quantization()? == Quantization::Int8 {
         8

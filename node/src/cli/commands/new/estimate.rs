@@ -9,10 +9,12 @@ use driftless_protocol::planner::{
 use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::forecast;
+use crate::creation::gpu_memory::{self, GpuNeed};
 use crate::creation::outlook::shows_details;
 use crate::creation::request::Request;
 use crate::creation::source::Source;
 use crate::daemon::limits::memory_limit;
+use crate::daemon::pytorch::Choice;
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
@@ -78,6 +80,19 @@ pub(super) fn check(
         "with {contributors} peers this session does not fit: {reasons}. {near}; use --force to create it \
          anyway"
     )))
+}
+
+/// Says which GPUs are too small, and whether this machine's is. Returns the need as a line of the plan.
+pub(super) fn gpu_memory(
+    manifest: &Manifest,
+    config: &Config,
+    pytorch: Option<Choice>,
+    output: Output,
+) -> Option<String> {
+    let need = GpuNeed::of(manifest, config.compute.gpu_f16);
+    let notes = [gpu_memory::for_creator(manifest, need), need.shortage(&config.compute, pytorch)];
+    notes.iter().flatten().for_each(|note| output.note(note));
+    need.text().map(|need| format!("plan: a GPU needs {need}"))
 }
 
 fn short(manifest: &Manifest, plan: &Plan, contributors: u32, memory: u64) -> String {

@@ -27,11 +27,12 @@ pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, outp
     details.extend(needs_all.then(|| format!("note: {}", dependence(manifest, voters, true))));
     outlook::keep_details(&own, &details, output);
 
+    let unit = if manifest.model.is_external() { "samples" } else { "tokens" };
     let end = match manifest.stop_at {
         Some(tokens) if manifest.features().pooled_epochs.is_some() => {
-            format!("ends after {} tokens, or more or fewer once the sites' rows are known", count(tokens))
+            format!("ends after {} {unit}, or more or fewer once the sites' rows are known", count(tokens))
         }
-        Some(tokens) => format!("ends after {} tokens", count(tokens)),
+        Some(tokens) => format!("ends after {} {unit}", count(tokens)),
         None if manifest.features().early_stopping => "ends when the validation loss stops improving".into(),
         None => "runs until it is stopped".into(),
     };

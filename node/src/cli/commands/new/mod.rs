@@ -16,13 +16,14 @@ use crate::creation::config::TermsError;
 use crate::creation::hub::{Fetched, Files};
 use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
-use crate::creation::source::Source;
+use crate::creation::source::script::Script;
+use crate::creation::source::{Source, recipe};
 use crate::creation::{compatibility, disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
-use crate::daemon::settings::{Settings, SettingsWithProxy};
-use crate::daemon::{reach, saved};
+use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::{pytorch, reach, saved};
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::{Line, ParentState, Report, short};
@@ -54,6 +55,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
     let options = &Options { data: paths, ..options.clone() };
     let mut request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
+    let all = typed.or_those_of(&dir)?;
+    let engine = (all.engine.unwrap_or_default(), &all.settings.device.unwrap_or_default());
+    recipe::adopt(&mut request, engine, (&hub, &dir), output).await?;
     if let Source::Pretrained(model) = &request.source {
         model
             .fetch(Files::Settings, &hub, Some(&request))
@@ -91,6 +95,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     warn_of_bytes(&manifest, output);
     let own = folder.session(created.manifest.id());
+    let pytorch =
+        pytorch::choose(&manifest, &own, all.engine, (&config.compute.device, config.stand)).await?;
+    outlook.details.extend(estimate::gpu_memory(&manifest, &config, pytorch, output));
     let parent = if let Source::Parent(parent) = &request.source { Some(&parent.folder) } else { None };
     host.check_inheritance(parent)?;
     let budget = saved::promise(&own, &manifest, budget, parent, output)?;
@@ -106,6 +113,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         if let Source::Pretrained(model) = &request.source { Some(model.folder.clone()) } else { None };
     let model = model.or_else(|| original::remembered(parent?)).filter(|_| manifest.origin.base().is_some());
     model.map(|model| original::remember(&own, &model)).transpose()?;
+    if let Source::Script(Script { recipe: Some(recipe), .. }) = &request.source {
+        recipe.inputs.write(&own)?;
+    }
     parent.map(|parent| successor::inherit_credit(parent, &own)).transpose()?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     drop((created, scratch));
@@ -178,7 +188,7 @@ async fn start(
     let mut foreground = match host {
         Host::Own(foreground) => foreground,
         Host::Other(node) => {
-            node.open(own, &Settings::default(), false, output).await?;
+            node.open(own, &SettingsWithProxy::default(), false, output).await?;
             // A node of an earlier release gives no verdict.
             let verdict = reach::ask(&node.folder, Some(short(session)), Default::default()).await.ok();
             for answer in ask(&node.folder, Question::new(Verb::Invite, Some(short(session)))).await? {
@@ -202,9 +212,12 @@ async fn start(
 
 /// What another site adds to `join`, so that it has its own data and the creator's protection.
 fn join_flags(manifest: &Manifest, budget: Option<Budget>) -> String {
-    let data = (manifest.data.is_private() && !manifest.model.is_external()).then(|| "--data FILE".into());
+    let recipe = manifest.extensions().recipe;
+    let data = manifest.data.is_private() && (!manifest.model.is_external() || recipe.is_some());
+    let data = data.then(|| "--data FILE".into());
+    let base = recipe.filter(|_| manifest.extensions().hub_model.is_none()).map(|_| "--base FOLDER".into());
     let masks = manifest.features().round_keys.then(|| "--require-secure-aggregation".into());
-    [data, budget.map(|budget| budget.flags()), masks]
+    [data, base, budget.map(|budget| budget.flags()), masks]
         .into_iter()
         .flatten()
         .map(|flags| format!(" {flags}"))

@@ -217,6 +217,7 @@ impl Options {
                 best_metric: self.maximize.clone().or(self.minimize.clone()),
                 maximize: self.maximize.is_some(),
                 patience: self.patience,
+                recipe: None,
             }));
         }
         if let Some(from) = self.from.clone() {

@@ -22,6 +22,7 @@ use serde_json::json;
 use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
 use crate::creation::forecast;
+use crate::creation::gpu_memory::{self, GpuNeed};
 use crate::creation::hub::{Files, Hub};
 use crate::creation::request::Request;
 use crate::creation::source::Source;
@@ -260,6 +261,11 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     }
     planned.iter().for_each(|planned| output.object(&object(planned)));
     output.text(&text(options, &planned));
+    let gpu = GpuNeed::of(&planned[0].manifest, false);
+    if let Some(text) = gpu.text() {
+        output.text(&format!("GPU memory for {}: {text}.", planned[0].name));
+        gpu_memory::for_creator(&planned[0].manifest, gpu).iter().for_each(|note| output.note(note));
+    }
     for (name, error) in impossible {
         output.note(&format!("note: {name} cannot be used: {error}"));
     }

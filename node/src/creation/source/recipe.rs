@@ -1,0 +1,148 @@
+//! A session of a pretrained model that only PyTorch can train. The Python package reads the model and the dataset, and the session
+//! gets a recipe by which every peer's trainer builds the same model.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use driftless_compute::huggingface::{self, HuggingFaceError, Quantization};
+use driftless_protocol::agreed::manifest::{Extensions, Recipe};
+use driftless_runtime::engine::device::Device;
+use serde::Deserialize;
+
+use super::Source;
+use super::pretrained::Pretrained;
+use super::script::Script;
+use crate::creation::gpu_memory::Sizes;
+use crate::creation::hub::{self, Files, Hub, Name};
+use crate::creation::listing::list_file;
+use crate::creation::request::Request;
+use crate::creation::tuning::{EPOCHS, INSTRUCTION_EPOCHS};
+use crate::daemon::pytorch::{self, EngineName, Inputs, model_flags};
+use crate::error::CommandError;
+use crate::terminal::files;
+use crate::terminal::output::Output;
+
+/// The sequences of a step.
+const BATCH: u32 = 8;
+
+/// What the package has prepared.
+pub(crate) struct Prepared {
+    recipe: Recipe,
+    pub inputs: Inputs,
+    /// It has the initial parameters and the tokens.
+    folder: tempfile::TempDir,
+}
+
+/// The package's answer.
+#[derive(Deserialize)]
+struct Description {
+    samples: u64,
+    has_answers: bool,
+    /// The value of `--validation` that gives its split, unless the dataset has one of its own.
+    held_out: Option<String>,
+    context: u32,
+    learning_rate: f32,
+    #[serde(flatten)]
+    sizes: Sizes,
+}
+
+/// Whether the package could stand in for the built-in engine with this request. It counts samples, and not tokens.
+fn suits(model: &Pretrained, settings: &Path, request: &Request) -> bool {
+    let is_unsupported =
+        matches!(huggingface::read_shape(settings), Err(HuggingFaceError::Unsupported { .. }));
+    let has_epochs = request.overrides.budget_tokens.is_none() && !request.is_forever;
+    is_unsupported
+        && has_epochs
+        && model.text.tokenizer.is_none()
+        && request.has_newest_rules()
+        && !request.data.is_empty()
+}
+
+/// Turns the request for an unsupported model into one for the package's trainer. Any other stays as it is.
+pub(crate) async fn adopt(
+    request: &mut Request,
+    (engine, device): (EngineName, &Device),
+    (hub, dir): (&Hub, &Path),
+    output: Output,
+) -> Result<(), CommandError> {
+    let Source::Pretrained(model) = &request.source else { return Ok(()) };
+    if !suits(model, &hub.model(&model.folder, Files::Settings).await?, request) {
+        return Ok(());
+    }
+    let choice = pytorch::required(engine, device).await;
+    let Ok(choice) = choice.inspect_err(|remedy| {
+        output.note(&format!("note: to let this command train the model with PyTorch, {remedy}"))
+    }) else {
+        return Ok(());
+    };
+    output.note("note: the built-in engine does not support this model, so all peers train it with PyTorch");
+    let mut inputs = Inputs {
+        model: hub.model(&model.folder, Files::ForPytorch { most: u64::MAX }).await?,
+        data: std::mem::take(&mut request.data),
+        columns: model.text.columns.clone(),
+        validation: request.validation.as_ref().map(ToString::to_string),
+    };
+    let mut recipe = Recipe::default();
+    (recipe.lora, recipe.base_bits) =
+        (model.lora, model.quantization.map(|codes| if codes == Quantization::Int8 { 8 } else { 4 }));
+    recipe.context = model.context.map_or(0, |context| context.try_into().unwrap_or(u32::MAX));
+    recipe.learning_rate = request.overrides.learning_rate.take().unwrap_or(0.0);
+
+    let home = driftless_runtime::store::Folder::create(dir)?;
+    let folder =
+        tempfile::Builder::new().prefix("texts-").tempdir_in(home.path()).map_err(files::failed(dir))?;
+    let mut arguments: Vec<OsString> =
+        vec!["describe".into(), "--dir".into(), dir.into(), "--out".into(), folder.path().into()];
+    arguments.extend(model_flags(&recipe).into_iter().chain(inputs.flags()));
+    arguments.extend(request.sites.are_private.then(|| "--private".into()));
+    arguments.extend(choice.is_on_cpu.then(|| "--device=cpu".into()));
+    let found: Description =
+        choice.package.ask(&arguments, |line| output.note(line)).await.map_err(CommandError::Failed)?;
+
+    (recipe.context, recipe.learning_rate) = (found.context, found.learning_rate);
+    (recipe.model_bytes, recipe.gpu_memory) =
+        (hub::weight_bytes(&inputs.model).unwrap_or(0), found.sizes.need(found.context));
+    if let (None, Some(held_out)) = (&request.validation, found.held_out) {
+        request.validation = held_out.parse().ok();
+    }
+    if !request.sites.are_private {
+        inputs = Inputs { model: inputs.model, ..Inputs::default() };
+    } else if let Some(path) = inputs.validation.as_mut().filter(|value| Path::new(value).exists()) {
+        *path = std::path::absolute(&path).map_err(files::failed(dir))?.display().to_string();
+    }
+    request.epochs.get_or_insert(if found.has_answers { INSTRUCTION_EPOCHS } else { EPOCHS });
+    request.overrides.batch.get_or_insert(BATCH);
+    request.source = Source::Script(Script {
+        tensors: folder.path().join("tensors.safetensors"),
+        samples: found.samples,
+        group_size: 1,
+        outer_learning_rate: None,
+        outer_momentum: None,
+        corrects_drift: request.overrides.method.is_none(),
+        best_metric: None,
+        maximize: false,
+        patience: None,
+        recipe: Some(Box::new(Prepared { recipe, inputs, folder })),
+    });
+    Ok(())
+}
+
+impl Prepared {
+    /// Sets the manifest's extensions, and moves the tokens of a shared dataset to the `scratch` folder.
+    pub(super) fn extend(
+        &self,
+        extensions: &mut Extensions,
+        is_private: bool,
+        scratch: &Path,
+    ) -> Result<(), CommandError> {
+        let mut recipe = self.recipe.clone();
+        if !is_private {
+            let path = self.folder.path().join("samples.safetensors");
+            let file = list_file(&path)?;
+            std::fs::rename(&path, scratch.join(file.root.to_string())).map_err(files::failed(&path))?;
+            recipe.samples = Some(file);
+        }
+        (extensions.recipe, extensions.hub_model) = (Some(recipe), Name::pinned_model(&self.inputs.model));
+        Ok(())
+    }
+}
