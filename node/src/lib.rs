@@ -36,6 +36,7 @@ mod creation;
 pub mod daemon;
 mod error;
 mod inference;
+mod pytorch;
 mod states;
 mod terminal;
 

@@ -14,10 +14,10 @@ use driftless_protocol::basics::quantity::size;
 
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::validation::Validation;
-use crate::daemon::pytorch::EngineName;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
 use crate::error::{CommandError, no_privacy};
+use crate::pytorch::EngineName;
 use driftless_network::bandwidth::Rate;
 use driftless_runtime::engine::device::{Device, Share};
 use driftless_runtime::engine::table::TableSettings;

@@ -9,7 +9,7 @@ use driftless_runtime::engine::{gpu_driver, options_of, trained_shape_of};
 use serde::Serialize;
 
 use super::original;
-use crate::daemon::pytorch::{Choice, suits_both};
+use crate::pytorch::{Choice, suits_both};
 use crate::terminal::output::bytes;
 
 /// The usual sizes of GPUs, in GiB.

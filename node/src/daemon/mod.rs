@@ -21,7 +21,6 @@ pub(crate) mod limits;
 #[doc(hidden)]
 pub mod local_socket;
 pub(crate) mod model_sources;
-pub(crate) mod pytorch;
 pub(crate) mod reach;
 pub(crate) mod resume;
 pub(crate) mod saved;

@@ -38,7 +38,7 @@ pub struct Options {
     pub json: bool,
     pub(crate) proxy: Option<ProxySetting>,
     pub(crate) stun: Option<String>,
-    pub(crate) engine: Option<super::pytorch::EngineName>,
+    pub(crate) engine: Option<crate::pytorch::EngineName>,
     pub(crate) folder_moved: bool,
 }
 

@@ -17,8 +17,8 @@ use crate::creation::hub::{self, Files, Hub, Name};
 use crate::creation::listing::list_file;
 use crate::creation::request::Request;
 use crate::creation::tuning::{EPOCHS, INSTRUCTION_EPOCHS};
-use crate::daemon::pytorch::{self, EngineName, Inputs, model_flags};
 use crate::error::CommandError;
+use crate::pytorch::{self, EngineName, Inputs, model_flags};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 

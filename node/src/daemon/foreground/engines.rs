@@ -4,9 +4,9 @@ use driftless_protocol::Hash;
 
 use super::Foreground;
 use super::hosted::Hosted;
-use crate::daemon::pytorch::{self, EngineName, Inputs, Trainer};
 use crate::daemon::saved;
 use crate::error::CommandError;
+use crate::pytorch::{self, EngineName, Inputs, Trainer};
 use crate::terminal::report::{Line, Report};
 
 impl Hosted {

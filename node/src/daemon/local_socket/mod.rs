@@ -129,7 +129,7 @@ pub(crate) struct Handover {
     /// The command's settings, as TOML.
     pub settings: String,
     pub uses_script: bool,
-    pub engine: Option<crate::daemon::pytorch::EngineName>,
+    pub engine: Option<crate::pytorch::EngineName>,
     #[serde(default)]
     pub model: super::model_sources::ModelSources,
 }

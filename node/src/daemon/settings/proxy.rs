@@ -10,7 +10,7 @@ use super::network::NONE;
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
 use crate::creation::hub::Hub;
 use crate::daemon::limits::Limits;
-use crate::daemon::pytorch::EngineName;
+use crate::pytorch::EngineName;
 use crate::terminal::output::Output;
 use driftless_network::control::{InvalidProxy, Proxy};
 

@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::{Options, external, stage};
 use crate::creation::original;
-use crate::daemon::pytorch::{Inputs, Package};
 use crate::error::CommandError;
+use crate::pytorch::{Inputs, Package};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::tensor_table;
