@@ -30,7 +30,7 @@ def fresh_gpu():
 @pytest.mark.parametrize(("kind", "precision"), [("muon", "float16"), ("4-bit lora", "bfloat16")])
 def test_a_gpu_ends_at_the_loss_of_the_built_in_engine(folders, pretrained, text, tmp_path, capsys, kind, precision):
     lora = ["--from", pretrained, "--lora", "--base-bits=4", "--learning-rate=0.01", "--data", conversations(tmp_path)]
-    lora += ["--validation=last"]
+    lora += ["--validation=last", "--batch=8"]
     muon = ["--model=gpt:1-2-32-32", "--data", text]
     invitation = twin_sessions(folders, *(muon if kind == "muon" else lora), "--period=12", "--tokens=9000")
     before = command(folders[0], "eval")[-1]["loss"]
