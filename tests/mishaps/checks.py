@@ -103,7 +103,8 @@ async def one_outcome(session: Session) -> str:
     replays = [(await node.ask("verify --replay"))[-1] for node in session.nodes]
     digests: set[str] = {replay["digest"] for replay in replays}
     expect(len(digests) == 1, f"the final digests differ: {digests}")
-    made: Object = {"learning_rate": 1_000_000}
+    # To ask for a session's own value withdraws a change that is still waiting, and records none.
+    made: Object = {"learning_rate": 1_000_000, "period": 5 if "--period=5" in session.kind.flags else None}
     made |= {one["change"]: one.get("value") for one in replays[0]["changes"]}
     for name in session.wanted.keys() & {"learning_rate", "period", "rollback"}:
         wanted, found = session.wanted[name], made.get(name)

@@ -113,7 +113,8 @@ def write_data(kind: Kind, sites: int) -> None:
     Path("text.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:50_000])
     write_table("unseen.csv", 200)
     for site in range(sites):
-        write_table(f"rows{site}.csv", 1000)
+        # About a tenth is held out, and a site reports on that only if it has the required rows.
+        write_table(f"rows{site}.csv", 20 * REQUIRED_ROWS if kind.requires_rows else 1000)
     if "--from=base" in kind.flags:
         for words in f"new base {TEXT} --stop-at=2000 {ENGINE} --no-upnp", "export --out=base":
             subprocess.run(["driftless", "--dir=pretraining", *words.split()], check=True)
