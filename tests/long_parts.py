@@ -270,7 +270,7 @@ RELEASE_PARTS = {
         checks.install,
         minutes=65,
     ),
-    "limits/disk": limit("disk"),
+    "limits/disk": limit("disk --heights=100000"),
     "gpu-self-test": Part(
         "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. With cooperative "
         "matrices, 300 steps end within 0.01 of the loss in f32.",
