@@ -140,13 +140,13 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
     for object in
         &mut ask(&folder, about(Verb::Invite, which).letting_in(restrictions).for_group(group_size)).await?
     {
-        object.extend(verdict.as_ref().map(|verdict| ("reach".into(), verdict.text().into())));
+        object.extend(verdict.as_ref().map(|verdict| ("reach".into(), verdict.with_reason().into())));
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));
         }
     }
-    verdict.iter().for_each(|verdict| verdict.say(output));
+    verdict.iter().for_each(|verdict| output.note(&format!("reach: {}", verdict.with_reason())));
     Ok(())
 }
 

@@ -40,6 +40,13 @@ impl Verdict {
         output.note(&format!("reach: {}", self.text()));
     }
 
+    /// The text with the router's reason for a refusal, which `new` has no room for.
+    pub(crate) fn with_reason(&self) -> String {
+        let reason = self.exposure.refusal.as_ref().filter(|_| self.for_anyone().is_none());
+        self.text()
+            + &reason.map_or(String::new(), |reason| format!(". Port forwarding has failed ({reason})"))
+    }
+
     pub(crate) fn text(&self) -> String {
         let names = self.readable.join(" and ");
         let mut sentences = Vec::new();

@@ -21,7 +21,7 @@ pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>
             let is_reached = verdict.exposure.is_open() || verdict.exposure.has_relay();
             (
                 if is_reached { Verdict::Ok } else { Verdict::Warning },
-                format!("{condition}{}", verdict.text()),
+                format!("{condition}{}", verdict.with_reason()),
             )
         }
         Err(error) => (Verdict::Unknown, error.to_string()),

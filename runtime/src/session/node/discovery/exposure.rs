@@ -4,11 +4,11 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
-use super::forwarding::{Forwarding, RouterAnswer, When};
+use super::forwarding::{Forwarding, RouterAnswer, Task, When};
 use super::listen::{self, Reach};
 use super::stun::{Nat, StunServer};
 use crate::session::node::{Inner, Node};
@@ -27,6 +27,9 @@ pub struct Exposure {
     /// The public addresses of its own interfaces.
     pub interfaces: Vec<IpAddr>,
     pub router: RouterAnswer,
+    /// The reason, if a router has refused to open the ports.
+    #[serde(default)]
+    pub refusal: Option<String>,
     pub nat: Nat,
     /// Where its connected peers are.
     pub peers: Vec<IpAddr>,
@@ -101,29 +104,26 @@ impl Node {
 
     #[doc(hidden)]
     pub fn router_answer(&self) -> RouterAnswer {
-        self.router_answers().map_or(RouterAnswer::NotAsked, |answers| *answers.borrow())
+        self.with_forwarding(|task| *task.answer.borrow()).unwrap_or_default()
     }
 
-    fn router_answers(&self) -> Option<watch::Receiver<RouterAnswer>> {
-        let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner);
-        task.as_ref().map(|task| task.answer.clone())
+    fn with_forwarding<T>(&self, read: impl FnOnce(&Task) -> T) -> Option<T> {
+        self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
     }
 
     /// Waits a limited time for the router and the STUN server. Later invitations have the addresses that they report.
     #[doc(hidden)]
     pub async fn exposure(&self, stun: Option<StunServer>) -> Exposure {
-        let router = async {
-            if let Some(mut answers) = self.router_answers() {
-                let _ =
-                    tokio::time::timeout(ROUTER, answers.wait_for(|answer| *answer != RouterAnswer::Pending))
-                        .await;
-            }
-        };
-        let ((), nat) = tokio::join!(router, futures::future::OptionFuture::from(stun.map(StunServer::ask)));
+        let router = tokio::time::timeout(ROUTER, OptionFuture::from(self.with_forwarding(Task::refresh)));
+        let (_, nat) = tokio::join!(router, OptionFuture::from(stun.map(StunServer::ask)));
         let nat = nat.unwrap_or_default();
         *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner) = nat;
         // The control plane also lists addresses at which peers have seen it. Only this machine's own can be bound.
-        let is_own = |ip: &IpAddr| listen::is_public(*ip) && UdpSocket::bind((*ip, 0)).is_ok();
+        // Some VPNs give their adapters public IPv4 addresses, to which the internet has no route.
+        let source = listen::default_route_sources().into_iter().find(IpAddr::is_ipv4);
+        let is_routed = |ip: &IpAddr| ip.is_ipv6() || source.is_none_or(|source| source == *ip);
+        let is_own =
+            |ip: &IpAddr| listen::is_public(*ip) && is_routed(ip) && UdpSocket::bind((*ip, 0)).is_ok();
         Exposure {
             addresses: self.addresses_for_others(),
             advertised: self
@@ -134,6 +134,7 @@ impl Node {
                 .cloned(),
             interfaces: self.listen_addresses().iter().filter_map(ip_of).filter(is_own).collect(),
             router: self.router_answer(),
+            refusal: self.with_forwarding(|task| task.refusal.borrow().clone()).flatten(),
             nat,
             peers: self.inner.router.connected().borrow().values().filter_map(|seen| seen.address).collect(),
         }

@@ -67,8 +67,10 @@ pub fn has_port(address: &Multiaddr) -> bool {
 }
 
 /// Whether the internet routes to an address. A router without a link reports 0.0.0.0, and DS-Lite uses 192.0.0.0/29 (RFC 7335).
+/// Proxies take 198.18.0.0/15, which is for benchmarks (RFC 2544).
 pub(super) fn is_public(ip: IpAddr) -> bool {
-    let is_reserved = matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0, _]));
+    let is_reserved =
+        matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0, _] | [198, 18 | 19, ..]));
     Reach::of(&ip.into()) == Reach::World && !ip.is_unspecified() && !is_reserved
 }
 

@@ -1,18 +1,23 @@
-//! The port mappings that this node has at its router: all of the wanted ones, or none.
+//! The port mappings that this node has at its router: all of the wanted ones, or none. A router that is silent keeps them.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crab_nat::PortMapping;
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use igd_next::SearchOptions;
+use tokio::time::Instant;
 
+use super::upnp::Held;
 use super::{LEASE, LOOK, Port, Refusal, pcp, upnp};
+
+/// The port of UPnP's searches.
+const SSDP: u16 = 1900;
 
 /// Where routers are asked.
 pub(super) struct Routers {
     /// How UPnP routers are searched for.
-    pub search: Box<dyn Fn() -> SearchOptions + Send + Sync>,
+    pub search: Box<dyn Fn() -> Vec<SearchOptions> + Send + Sync>,
     /// How long a UPnP router has for each answer.
     pub timeout: Duration,
     /// Finds the PCP or NAT-PMP server.
@@ -21,12 +26,20 @@ pub(super) struct Routers {
 
 impl Default for Routers {
     fn default() -> Routers {
-        let search = Box::new(SearchOptions::default);
+        // The gateway is also asked directly, since another device may answer first, or a firewall may drop its answer to a multicast.
+        let of_gateway = |gateway: Ipv4Addr| {
+            let mut search = SearchOptions::default();
+            search.broadcast_address = (gateway, SSDP).into();
+            search
+        };
+        let search = Box::new(move || {
+            pcp::default_gateway().map(of_gateway).into_iter().chain([SearchOptions::default()]).collect()
+        });
         Routers { search, timeout: Duration::from_secs(10), gateway: Box::new(pcp::default_gateway) }
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Method {
     Upnp,
     Pcp,
@@ -34,8 +47,15 @@ enum Method {
 
 /// What is needed to remove a mapping.
 enum Mapping {
-    Upnp(Box<upnp::Router>),
+    /// With the beginning of its lease.
+    Upnp(Box<upnp::Router>, Instant),
     Pcp(PortMapping),
+}
+
+impl Mapping {
+    fn method(&self) -> Method {
+        if matches!(self, Mapping::Pcp(_)) { Method::Pcp } else { Method::Upnp }
+    }
 }
 
 pub(super) struct Mappings {
@@ -43,6 +63,8 @@ pub(super) struct Mappings {
     /// PCP's nonces are derived from it.
     secret: [u8; 32],
     open: Vec<(Port, Mapping)>,
+    /// Where they lead.
+    own: Option<IpAddr>,
     /// Shortens the search for a UPnP router.
     pub search_limit: Option<Duration>,
 }
@@ -53,6 +75,7 @@ impl Mappings {
             routers,
             secret: blake3::derive_key("driftless PCP nonces", seed),
             open: Vec::new(),
+            own: None,
             search_limit: None,
         }
     }
@@ -65,12 +88,13 @@ impl Mappings {
         seen: Option<IpAddr>,
         ports: &[Port],
     ) -> Result<(IpAddr, Duration), Refusal> {
-        self.keep_only(ports).await;
+        let has_moved = self.own.replace(own) != Some(own);
+        self.remove(|port, _| has_moved || !ports.contains(port)).await;
         let methods = match self.open.first() {
             Some((_, Mapping::Pcp(_))) => [Method::Pcp, Method::Upnp],
             _ => [Method::Upnp, Method::Pcp],
         };
-        let (mut refusals, mut has_second_nat) = (Vec::new(), false);
+        let (mut refusals, mut has_second_nat, mut has_answer) = (Vec::new(), false, false);
         for method in methods {
             let (name, mapped) = match method {
                 Method::Upnp => ("UPnP", self.by_upnp(own, seen, ports).await),
@@ -81,15 +105,22 @@ impl Mappings {
                 Err(refusal) => {
                     has_second_nat |= matches!(refusal, Refusal::SecondNat(_));
                     refusals.push(format!("{name}: {refusal}"));
+                    if !matches!(refusal, Refusal::Silent(_) | Refusal::NoGateway(_)) {
+                        has_answer = true;
+                        self.remove(|_, mapping| mapping.method() == method).await;
+                    }
                 }
             }
-            self.remove_all().await;
         }
-        Err(Refusal::All { reasons: refusals.join("; "), has_second_nat })
+        Err(Refusal::All { reasons: refusals.join("; "), has_second_nat, has_answer })
     }
 
     pub(super) async fn remove_all(&mut self) {
-        self.keep_only(&[]).await;
+        self.remove(|_, _| true).await;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
     }
 
     async fn by_upnp(
@@ -98,14 +129,34 @@ impl Mappings {
         seen: Option<IpAddr>,
         ports: &[Port],
     ) -> Result<(IpAddr, Duration), Refusal> {
-        let mut search = (self.routers.search)();
-        search.timeout = self.search_limit.or(Some(self.routers.timeout));
-        let router = upnp::Router::find(search, self.routers.timeout, seen).await?;
+        let known = self.open.iter().find_map(|(_, mapping)| match mapping {
+            Mapping::Upnp(router, _) => Some(upnp::Router::clone(router)),
+            Mapping::Pcp(_) => None,
+        });
+        let external = OptionFuture::from(known.as_ref().map(|router| router.external(seen))).await;
+        let (mut router, external) = match known.zip(external.and_then(Result::ok)) {
+            Some(found) => found,
+            None => {
+                let mut searches = (self.routers.search)();
+                searches
+                    .iter_mut()
+                    .for_each(|search| search.timeout = self.search_limit.or(Some(self.routers.timeout)));
+                upnp::Router::find(searches, self.routers.timeout, seen).await?
+            }
+        };
         for port in ports {
-            router.map(own, *port).await?;
-            self.record(*port, Mapping::Upnp(Box::new(router.clone())));
+            let since = self.open.iter().find_map(|(known, mapping)| match mapping {
+                Mapping::Upnp(_, since) if known == port => Some(*since),
+                _ => None,
+            });
+            let held = since.map_or(Held::No, |since| {
+                if since.elapsed() < LEASE / 2 { Held::Recently } else { Held::Expiring }
+            });
+            let is_renewed = router.map(own, *port, held).await?;
+            let since = since.filter(|_| !is_renewed).unwrap_or_else(Instant::now);
+            self.record(*port, Mapping::Upnp(Box::new(router.clone()), since));
         }
-        Ok((router.external, LEASE))
+        Ok((external, LEASE))
     }
 
     async fn by_pcp(
@@ -130,20 +181,20 @@ impl Mappings {
         self.open.push((port, mapping));
     }
 
-    /// Removes the other mappings. One that cannot be removed expires by itself, unless it is permanent.
-    async fn keep_only(&mut self, ports: &[Port]) {
+    /// Removes some mappings. One that cannot be removed expires by itself, unless it is permanent.
+    async fn remove(&mut self, is_unwanted: impl Fn(&Port, &Mapping) -> bool) {
         let mut removals = Vec::new();
-        for (port, mapping) in self.open.iter().filter(|(port, _)| !ports.contains(port)) {
+        for (port, mapping) in self.open.iter().filter(|(port, mapping)| is_unwanted(port, mapping)) {
             removals.push(remove(*port, mapping));
         }
         join_all(removals).await;
-        self.open.retain(|(port, _)| ports.contains(port));
+        self.open.retain(|(port, mapping)| !is_unwanted(port, mapping));
     }
 }
 
 async fn remove(port: Port, mapping: &Mapping) {
     let removed = match mapping {
-        Mapping::Upnp(router) => router.unmap(port).await,
+        Mapping::Upnp(router, _) => router.unmap(port).await,
         Mapping::Pcp(mapping) => mapping.clone().try_drop().await.is_ok(),
     };
     if !removed {

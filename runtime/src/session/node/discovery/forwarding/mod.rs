@@ -2,6 +2,7 @@
 
 mod mappings;
 mod pcp;
+mod services;
 #[cfg(test)]
 mod tests;
 mod upnp;
@@ -14,7 +15,7 @@ use igd_next::PortMappingProtocol;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -26,7 +27,13 @@ use driftless_network::control::{Control, ip_of};
 
 /// The lifetime that is asked for. A mapping is renewed after half of the lifetime that was granted.
 const LEASE: Duration = Duration::from_secs(3600);
-/// Retry interval after the router refuses.
+/// The interval at which the mappings are asked for again, since a router that restarts loses them. It is longer if the node would
+/// send more than one request in [`REQUEST`].
+const CHECK: Duration = Duration::from_secs(60);
+const REQUEST: Duration = Duration::from_secs(6);
+/// If a router that has opened the ports fails, the waits double from this to [`CHECK`]. An answer of this age is still fresh.
+const SOON: Duration = Duration::from_secs(4);
+/// Retry interval if no router has ever opened them.
 const AGAIN: Duration = Duration::from_secs(600);
 /// How long the first search for a UPnP router takes, which may delay its answer by three seconds. A user may be waiting, so a
 /// longer search follows only after the failure has been reported.
@@ -35,6 +42,9 @@ const FIRST_SEARCH: Duration = Duration::from_secs(4);
 const LOOK: Duration = Duration::from_secs(1);
 /// How long the node's exit waits for the router to remove the mappings.
 const REMOVAL: Duration = Duration::from_secs(3);
+
+/// The most commands that wait for a fresh answer at once.
+const QUESTIONS: usize = 16;
 
 /// A port to forward; the external port has the same number.
 type Port = (PortMappingProtocol, u16);
@@ -88,17 +98,37 @@ pub(crate) struct Forwarding {
     announced: Vec<Multiaddr>,
     when: When,
     answer: watch::Sender<RouterAnswer>,
+    refusal: watch::Sender<Option<String>>,
+    /// Requests for a fresh answer. Each is dropped when there is one.
+    questions: mpsc::Receiver<oneshot::Sender<()>>,
+    /// The wait after the next failure, once the router has opened the ports.
+    retry: Option<Duration>,
 }
 
 /// The running [`Forwarding`]. Dropping it stops that too, without waiting.
 pub(crate) struct Task {
     pub when: When,
     pub answer: watch::Receiver<RouterAnswer>,
+    /// The reason, if a router has answered with a refusal.
+    pub refusal: watch::Receiver<Option<String>>,
+    questions: mpsc::Sender<oneshot::Sender<()>>,
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Task {
+    /// Resolves when the answer is fresh. A network in which no router has ever opened a port is not searched again for that.
+    pub fn refresh(&self) -> impl Future<Output = ()> + use<> {
+        let (questions, mut answer) = (self.questions.clone(), self.answer.clone());
+        async move {
+            let _ = answer.wait_for(|answer| *answer != RouterAnswer::Pending).await;
+            let (question, answered) = oneshot::channel();
+            if *answer.borrow() != RouterAnswer::NotAsked && questions.send(question).await.is_ok() {
+                let _ = answered.await;
+            }
+        }
+    }
+
     /// Removes the mappings.
     pub async fn stop(self) {
         drop(self.stop);
@@ -109,10 +139,8 @@ impl Task {
 /// Why port forwarding failed.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("no router answers: {0}")]
-    Search(#[from] igd_next::SearchError),
-    #[error("the router stopped answering")]
-    Silent(#[from] tokio::time::error::Elapsed),
+    #[error("{0}")]
+    Silent(String),
     #[error("no default gateway was found: {0}")]
     NoGateway(String),
     #[error("the router does not report its external address: {0}")]
@@ -122,7 +150,13 @@ enum Refusal {
     #[error("the router does not forward port {port}: {reason}")]
     Port { port: u16, reason: String },
     #[error("{reasons}")]
-    All { reasons: String, has_second_nat: bool },
+    All { reasons: String, has_second_nat: bool, has_answer: bool },
+}
+
+impl From<tokio::time::error::Elapsed> for Refusal {
+    fn from(_: tokio::time::error::Elapsed) -> Refusal {
+        Refusal::Silent("the router stopped answering".into())
+    }
 }
 
 /// Fails unless a router's external address is public, and is the one that peers see.
@@ -145,8 +179,19 @@ impl Forwarding {
         let (sender, answer) =
             watch::channel(if is_pending { RouterAnswer::Pending } else { RouterAnswer::NotAsked });
         let (mappings, data) = (Mappings::new(Routers::default(), seed), ports.taken());
-        let mut forwarding =
-            Forwarding { control, router, data, mappings, announced: Vec::new(), when, answer: sender };
+        let ((refuse, refusal), (ask, questions)) = (watch::channel(None), mpsc::channel(QUESTIONS));
+        let mut forwarding = Forwarding {
+            control,
+            router,
+            data,
+            mappings,
+            announced: Vec::new(),
+            when,
+            answer: sender,
+            refusal: refuse,
+            questions,
+            retry: None,
+        };
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -156,24 +201,29 @@ impl Forwarding {
             forwarding.announce(Vec::new());
             forwarding.mappings.remove_all().await;
         });
-        Task { when, answer, stop, task }
+        Task { when, answer, refusal, questions: ask, stop, task }
     }
 
     async fn keep(&mut self) {
-        let (mut asked, mut due) = (None, Instant::now());
+        let (mut asked, mut answered, mut due, mut question) = (None, Instant::now(), Instant::now(), None);
         loop {
+            let wanted = self.wanted();
+            let is_stale = question.is_some() && self.retry.is_some() && answered.elapsed() >= SOON;
             if let Some(wanted) =
-                self.wanted().filter(|wanted| asked.as_ref() != Some(wanted) || Instant::now() >= due)
+                wanted.as_ref().filter(|_| wanted != asked || Instant::now() >= due || is_stale)
             {
                 if std::mem::replace(&mut self.when, When::Now) == When::Seen {
                     self.answer.send_replace(RouterAnswer::Pending);
                 }
-                let pause = self.forward(&wanted, asked.is_none()).await;
-                (asked, due) = (Some(wanted), Instant::now() + pause);
+                let pause = self.forward(wanted).await;
+                (answered, due) = (Instant::now(), Instant::now() + pause);
             }
+            // If the machine's address disappears, as in its sleep, the router is asked as soon as that is back.
+            (asked, question) = (wanted, None);
             tokio::select! {
                 () = tokio::time::sleep(LOOK) => {}
                 Ok(()) = self.data.changed() => {}
+                Some(new) = self.questions.recv() => question = Some(new),
             }
         }
     }
@@ -194,11 +244,12 @@ impl Forwarding {
     }
 
     /// Asks for all ports and reports the answer. Returns the time until the router is asked again.
-    async fn forward(&mut self, wanted: &Wanted, is_first: bool) -> Duration {
+    async fn forward(&mut self, wanted: &Wanted) -> Duration {
+        let is_first = matches!(*self.answer.borrow(), RouterAnswer::Pending | RouterAnswer::NotAsked);
         let Wanted { own, listening, data, seen } = wanted;
         let data = data.iter().map(|port| (PortMappingProtocol::UDP, *port));
         let ports: Vec<Port> = listening.iter().filter_map(port_of).chain(data).collect();
-        self.mappings.search_limit = is_first.then_some(FIRST_SEARCH);
+        self.mappings.search_limit = (is_first || self.retry.is_some()).then_some(FIRST_SEARCH);
         let (answer, pause) = match self.mappings.update(*own, *seen, &ports).await {
             Ok((external, renew_in)) => {
                 self.announce(
@@ -207,16 +258,31 @@ impl Forwarding {
                         .filter_map(|address| address.replace(0, |_| Some(external.into())))
                         .collect(),
                 );
-                (RouterAnswer::Opened((external, ports.first().map_or(0, |port| port.1)).into()), renew_in)
+                self.retry = Some(SOON);
+                self.refusal.send_replace(None);
+                // NAT-PMP takes three requests for each port.
+                let check = CHECK.max(REQUEST * ports.len() as u32 * 3);
+                (
+                    RouterAnswer::Opened((external, ports.first().map_or(0, |port| port.1)).into()),
+                    renew_in.min(check),
+                )
             }
             Err(refusal) => {
-                tracing::info!("automatic port forwarding failed: {refusal}");
-                self.announce(Vec::new());
+                if self.retry.is_none_or(|retry| retry == SOON) {
+                    tracing::info!("automatic port forwarding failed: {refusal}");
+                }
+                let has_answer = matches!(refusal, Refusal::All { has_answer: true, .. });
+                self.refusal.send_replace(has_answer.then(|| refusal.to_string()));
+                // The ports of a silent router may well be open.
+                if self.mappings.is_empty() {
+                    self.announce(Vec::new());
+                }
                 let answer = match refusal {
                     Refusal::All { has_second_nat: true, .. } => RouterAnswer::SecondNat,
                     _ => RouterAnswer::Refused,
                 };
-                (answer, if is_first { Duration::ZERO } else { AGAIN })
+                let retry = self.retry.as_mut().map(|retry| std::mem::replace(retry, CHECK.min(*retry * 2)));
+                (answer, retry.unwrap_or(if is_first { Duration::ZERO } else { AGAIN }))
             }
         };
         // The control plane takes commands in order, so it lists the new addresses once it has answered this one.

@@ -42,8 +42,12 @@ pub(super) async fn map(
         // Some NAT-PMP servers ignore requests of a version that they do not know.
         Err(Failure::UnsupportedVersion(_) | Failure::Timeout) => {
             let mapped = natpmp::port_mapping(gateway.into(), protocol, wanted, options).await;
-            mapped.map_err(|error| refused(error.to_string()))
+            mapped.map_err(|error| match error {
+                natpmp::Failure::Socket(_) | natpmp::Failure::Timeout => Refusal::Silent(error.to_string()),
+                error => refused(error.to_string()),
+            })
         }
+        Err(error @ Failure::Socket(_)) => Err(Refusal::Silent(error.to_string())),
         mapped => mapped.map_err(|error| refused(error.to_string())),
     }
 }

@@ -85,3 +85,36 @@ async fn a_router_behind_a_second_nat_keeps_no_mapping() {
         assert!(super::check_external(external.into(), None).is_err(), "{external:?}");
     }
 }
+
+#[tokio::test]
+async fn unusual_routers_open_the_ports_keep_them_and_open_them_again_after_a_restart() {
+    for upnp in [Upnp::PermanentOnly, Upnp::InvalidLease, Upnp::NoRepeats, Upnp::IdleFirst] {
+        let router = MockRouter::start(upnp, Pcp::Refuses).await;
+        let mut mappings = node(&router);
+        update(&mut mappings, &PORTS[..2]).await.unwrap();
+        for _ in 0..2 {
+            update(&mut mappings, &PORTS).await.unwrap();
+            assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001", "UDP 4002"]);
+            router.forget();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_router_that_does_not_answer_keeps_its_mappings() {
+    let mut router = MockRouter::start(Upnp::PermanentOnly, Pcp::Refuses).await;
+    let mut mappings = node(&router);
+    update(&mut mappings, &PORTS).await.unwrap();
+    router.fall_silent().await;
+    mappings.search_limit = Some(Duration::from_millis(100));
+    update(&mut mappings, &PORTS).await.unwrap_err();
+    assert!(!mappings.is_empty());
+}
+
+#[tokio::test]
+async fn the_mapping_of_another_machine_is_not_removed() {
+    let router = MockRouter::start(Upnp::NoRepeats, Pcp::Refuses).await;
+    update(&mut node(&router), &PORTS).await.unwrap();
+    update(&mut node(&router), &PORTS).await.unwrap_err();
+    assert_eq!(router.mapped().len(), 3);
+}

@@ -22,6 +22,12 @@ pub(super) enum Upnp {
     PermanentOnly,
     /// Answers error 718 for this port.
     Refuses(u16),
+    /// Answers error 402 unless the lease is 0.
+    InvalidLease,
+    /// Answers error 718 to a mapping that it has.
+    NoRepeats,
+    /// Lists a connection without an address before its working one.
+    IdleFirst,
     /// Is found, and never answers an action.
     Hangs,
 }
@@ -43,6 +49,7 @@ pub(super) struct MockRouter {
     table: Table,
     search: SocketAddr,
     gateway: Ipv4Addr,
+    http: tokio::task::JoinHandle<()>,
 }
 
 impl MockRouter {
@@ -54,7 +61,7 @@ impl MockRouter {
         let [high, low] = http.local_addr().unwrap().port().to_be_bytes();
         let gateway = Ipv4Addr::new(127, 53, high, low);
         let server = UdpSocket::bind((gateway, crab_nat::GATEWAY_PORT)).await.unwrap();
-        let router = MockRouter { table: table.clone(), search: ssdp.local_addr().unwrap(), gateway };
+        let (kept, search) = (table.clone(), ssdp.local_addr().unwrap());
         let found =
             format!("HTTP/1.1 200 OK\r\nLOCATION: http://{}/root\r\n\r\n", http.local_addr().unwrap());
         tokio::spawn(answer_datagrams(ssdp, move |_| Some(found.clone().into_bytes())));
@@ -63,12 +70,12 @@ impl MockRouter {
             0 => Some(nat_pmp(request, &mappings)),
             _ => (pcp != Pcp::OnlyNatPmp).then(|| pcp_map(request, pcp, &mappings)),
         }));
-        tokio::spawn(async move {
+        let http = tokio::spawn(async move {
             while let Ok((client, _)) = http.accept().await {
                 tokio::spawn(answer_http(client, upnp, table.clone()));
             }
         });
-        router
+        MockRouter { table: kept, search, gateway, http }
     }
 
     pub(super) fn routers(&self) -> Routers {
@@ -77,9 +84,20 @@ impl MockRouter {
             let mut options = SearchOptions::default();
             // A router on the loopback interface is accepted only if it is listed.
             (options.broadcast_address, options.allowed_gateway_ips) = (search, vec![search.ip()]);
-            options
+            vec![options]
         });
         Routers { search, timeout: Duration::from_secs(30), gateway: Box::new(move || Ok(gateway)) }
+    }
+
+    /// Loses its mappings, as in a restart.
+    pub(super) fn forget(&self) {
+        self.table.lock().unwrap().clear();
+    }
+
+    /// Stops answering UPnP's requests.
+    pub(super) async fn fall_silent(&mut self) {
+        self.http.abort();
+        let _ = (&mut self.http).await;
     }
 
     pub(super) fn mapped(&self) -> Vec<String> {
@@ -146,7 +164,7 @@ async fn answer_http(mut client: TcpStream, upnp: Upnp, table: Table) {
         request.push(byte.into());
     }
     let (status, body) = match (request.split(' ').nth(1), upnp) {
-        (Some("/root"), _) => (200, description()),
+        (Some("/root"), _) => (200, description(upnp)),
         (Some("/schema"), _) => (200, schema()),
         (_, Upnp::Hangs) => std::future::pending().await,
         _ => match action(&request, upnp, &table) {
@@ -166,7 +184,8 @@ fn action(request: &str, upnp: Upnp, table: &Table) -> Result<String, u16> {
     let is = |action: &str| request.contains(&format!("{SERVICE}#{action}"));
     let argument = |name: &str| request.split(&format!("<{name}>")).nth(1)?.split('<').next();
     if is("GetExternalIPAddress") {
-        let address = format!("<NewExternalIPAddress>{EXTERNAL}</NewExternalIPAddress>");
+        let external = if request.starts_with("POST /idle") { Ipv4Addr::UNSPECIFIED } else { EXTERNAL };
+        let address = format!("<NewExternalIPAddress>{external}</NewExternalIPAddress>");
         return Ok(format!("<GetExternalIPAddressResponse>{address}</GetExternalIPAddressResponse>"));
     }
     let (protocol, port) = argument("NewProtocol").zip(argument("NewExternalPort")).ok_or(401_u16)?;
@@ -177,6 +196,8 @@ fn action(request: &str, upnp: Upnp, table: &Table) -> Result<String, u16> {
     match upnp {
         _ if !is("AddPortMapping") => Err(401),
         Upnp::PermanentOnly if argument("NewLeaseDuration") != Some("0") => Err(725),
+        Upnp::InvalidLease if argument("NewLeaseDuration") != Some("0") => Err(402),
+        Upnp::NoRepeats if table.lock().unwrap().contains_key(&key) => Err(718),
         Upnp::Refuses(refused) if refused.to_string() == port => Err(718),
         _ => {
             table.lock().unwrap().insert(key, Vec::new());
@@ -189,10 +210,15 @@ fn envelope(body: &str) -> String {
     format!("<Envelope><Body>{body}</Body></Envelope>")
 }
 
-fn description() -> String {
+fn description(upnp: Upnp) -> String {
     let urls = "<SCPDURL>/schema</SCPDURL><controlURL>/control</controlURL>";
     let service = format!("<service><serviceType>{SERVICE}</serviceType>{urls}</service>");
-    format!("<root><device><serviceList>{service}</serviceList></device></root>")
+    let idle = if matches!(upnp, Upnp::IdleFirst) {
+        service.replace(">/control<", ">/idle<")
+    } else {
+        String::new()
+    };
+    format!("<root><device><serviceList>{idle}{service}</serviceList></device></root>")
 }
 
 fn schema() -> String {
