@@ -13,7 +13,7 @@ use crate::pytorch::{Choice, suits_both};
 use crate::terminal::output::bytes;
 
 /// The usual sizes of GPUs, in GiB.
-const CARDS: [u64; 9] = [4, 6, 8, 12, 16, 24, 32, 48, 80];
+const GPU_SIZES: [u64; 9] = [4, 6, 8, 12, 16, 24, 32, 48, 80];
 /// A driver keeps about a twentieth of them.
 const USABLE: f64 = 0.95;
 /// CUDA's own context and kernels.
@@ -101,7 +101,7 @@ impl GpuNeed {
     /// The largest usual GPU, in GiB, that is too small for the built-in engine if that can train the session, or else for PyTorch.
     fn excluded(self) -> Option<u64> {
         let need = self.built_in.or(self.pytorch)?;
-        CARDS.into_iter().rfind(|card| !fits(need, card << 30))
+        GPU_SIZES.into_iter().rfind(|size| !fits(need, size << 30))
     }
 
     /// A warning if this machine's GPU is too small for the engine that it would use.
