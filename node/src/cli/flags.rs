@@ -56,20 +56,25 @@ pub(crate) struct NodeFlags {
     /// `env` takes the URL from DRIFTLESS_PROXY, so that other users cannot see its password.
     #[arg(help_heading = "Network", long, value_name = "URL", value_parser = WithoutEcho)]
     pub proxy: Option<ProxySetting>,
-    /// Upload bandwidth limit per session, such as 5Mbit. Control messages, which are the only traffic of spsa
+    /// Upload limit per session, such as 5Mbit.
+    ///
+    /// Control messages, which are the only traffic of spsa
     /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
     /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
     #[arg(help_heading = "Network", long, value_name = "RATE")]
     pub up: Option<Rate>,
-    /// Download bandwidth limit per session, such as 20Mbit.
+    /// Download limit per session, such as 20Mbit.
     #[arg(help_heading = "Network", long, value_name = "RATE")]
     pub down: Option<Rate>,
-    /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
+    /// Offer to become a voter if elected.
+    ///
+    /// This peer should stay online and must be reachable, through a
     /// public address or a forwarded port. `driftless plan INVITATION` shows a voter's traffic.
     #[arg(help_heading = "Network", long = "candidate", alias = "stand")]
     pub stand: bool,
-    /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`
-    /// [default: auto].
+    /// The device to train on: auto, cpu, gpu or gpu:NAME.
+    ///
+    /// NAME is a name or number from `driftless devices` [default: auto].
     #[arg(help_heading = "Compute and storage", long, value_name = "DEVICE")]
     pub device: Option<Device>,
     /// What trains a language model [default: auto].

@@ -138,10 +138,12 @@ mod tests {
     }
 
     #[test]
-    fn the_short_help_of_new_fits_on_one_screen() {
+    fn the_short_help_of_new_join_and_demo_fits_on_one_screen() {
         let mut program = CommandLine::command();
         program.build();
-        let help = program.find_subcommand_mut("new").unwrap().render_help().to_string();
-        assert!(help.lines().count() < 24, "{help}");
+        for name in ["new", "join", "demo"] {
+            let help = program.find_subcommand_mut(name).unwrap().render_help().to_string();
+            assert!(help.lines().count() < 24, "{help}");
+        }
     }
 }

@@ -3,8 +3,8 @@
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use clap::builder::ArgPredicate;
+use clap::{Arg, Args};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use driftless_protocol::agreed::manifest::Manifest;
@@ -41,11 +41,15 @@ const SHOWN: usize = 24;
 /// It first shows what the session costs, and refuses one that does not fit. If a node is running in the data folder, that
 /// node takes the session over.
 #[derive(Debug, Clone, Default, Args)]
-#[command(after_help = "Examples:\n  driftless join invitation.txt --up 5Mbit --down 20Mbit\n  \
-                        cat invitation.txt | driftless join -\n  driftless join driftless1-abc...\n  \
-                        driftless join --list boot.example.org")]
+#[command(
+    after_help = "Example: driftless join invitation.txt --up 5Mbit",
+    after_long_help = "Examples:\n  driftless join invitation.txt --up 5Mbit --down 20Mbit\n  \
+                       cat invitation.txt | driftless join -\n  driftless join driftless1-abc...\n  \
+                       driftless join --list boot.example.org",
+    mut_args = only_everyday_in_short_help
+)]
 pub(crate) struct Options {
-    /// The invitation, a file that contains it, or - to read it from standard input.
+    /// The invitation, a file that contains it, or - for standard input.
     #[arg(
         required = false,
         required_unless_present = "list",
@@ -55,12 +59,14 @@ pub(crate) struct Options {
     /// List the open sessions known to this bootstrap node, each with an invitation.
     #[arg(long, value_name = "HOST", conflicts_with = "invitation")]
     pub list: Option<String>,
-    /// In a private session, this site's own training data. Otherwise, local copies of the session's dataset
-    /// [default: download it from peers].
+    /// This site's own data, in a private session.
+    ///
+    /// In any other session, these are local copies of its dataset [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// A folder that has the session's pretrained model, so that it need not be downloaded. The Hugging Face cache and the other
-    /// sessions of the data folder are searched anyway.
+    /// A folder that has the session's pretrained model.
+    ///
+    /// The model then need not be downloaded. The Hugging Face cache and the other sessions of the data folder are searched anyway.
     #[arg(long, value_name = "DIR")]
     pub base: Option<PathBuf>,
     /// Do not download the pretrained model from the Hugging Face Hub, but from the peers [default with private data].
@@ -69,7 +75,9 @@ pub(crate) struct Options {
     /// Download the pretrained model from the Hugging Face Hub, also in a session with private data.
     #[arg(long, conflicts_with = "no_hub")]
     pub hub: bool,
-    /// Follow the session without training: keep the model up to date, but contribute nothing. It needs no --data.
+    /// Receive the model without training.
+    ///
+    /// This peer keeps the model up to date, but contributes nothing. It needs no --data.
     #[arg(long)]
     pub follow: bool,
     /// Differential privacy options.
@@ -101,6 +109,15 @@ pub(crate) struct Options {
     pub table_files: TableFileFlags,
     #[command(flatten)]
     pub terms: TermsArguments,
+}
+
+/// Lists the everyday arguments together, and leaves the others to `--help`.
+fn only_everyday_in_short_help(flag: Arg) -> Arg {
+    let everyday = ["invitation", "data", "base", "follow", "up", "down", "stand", "device", "threads"];
+    match everyday.contains(&flag.get_id().as_str()) {
+        true => flag.help_heading(None),
+        false => flag.hide_short_help(true),
+    }
 }
 
 /// Joins and runs until the session ends or is stopped.

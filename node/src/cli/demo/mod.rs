@@ -67,11 +67,15 @@ pub use slot::run as bench_slot;
 
 /// Run a real training session with several peer processes on this machine.
 #[derive(Debug, Clone, Default, Args)]
-#[command(after_help = "Examples:\n  driftless demo\n  driftless demo --peers 2 --tokens 200000\n  \
-                        driftless demo --json --dir D")]
+#[command(
+    after_help = "Example: driftless demo --peers 2 --tokens 200000",
+    after_long_help = "Examples:\n  driftless demo\n  driftless demo --peers 2 --tokens 200000\n  \
+                       driftless demo --json --dir D"
+)]
 pub(crate) struct Options {
-    /// Number of peer processes; the first 16 vote [default: 4; with fedcompass and fedavg 5 sites, of which
-    /// the first is the coordinator].
+    /// Number of peer processes [default: 4].
+    ///
+    /// The first 16 vote. With fedcompass and fedavg the default is 5 sites, of which the first is the coordinator.
     #[arg(
         long,
         default_value = "4",
@@ -80,46 +84,54 @@ pub(crate) struct Options {
         value_parser = clap::value_parser!(u16).range(1..=64)
     )]
     pub peers: u16,
-    /// The model to train: gpt:tiny, gpt:small, llama:tiny, mlp, linear, ... [default: gpt:tiny; mlp for a table; with spsa,
-    /// fzoo, fedcompass and fedavg, mlp:64-32-10 on handwritten digits].
+    /// The model, such as gpt:tiny, llama:tiny or mlp.
+    ///
+    /// Others include gpt:small and linear [default: gpt:tiny; mlp for a table; with spsa, fzoo, fedcompass and fedavg,
+    /// mlp:64-32-10 on handwritten digits].
     #[arg(long)]
     pub model: Option<String>,
-    /// Stop after this many tokens (or rows), summed over all peers, or with federated methods per site [default: 1536000, or the length of the
+    /// Stop after this many tokens or rows.
+    ///
+    /// They are summed over all peers, or with federated methods counted per site [default: 1536000, or the length of the
     /// model's learning rate schedule if that is shorter].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
-    /// Stop after this many slots (exchanges of updates), summed over all model fragments, instead of after
+    /// Stop after this many rounds (exchanges of updates), summed over all model fragments, instead of after
     /// --tokens. Federated methods stop after the tokens of this many rounds.
-    #[arg(long, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
+    #[arg(long, hide_short_help = true, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
     pub slots: Option<u64>,
-    /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
+    /// The training method, such as tern-loco or fedavg.
+    ///
+    /// Low-communication methods: tern-loco, tern-loco-thin,
     /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, in which each site has
     /// its own rows and the slowest site is 8 times slower than the fastest: fedcompass or fedavg [default:
     /// tern-loco; muloco with --codec and for tables].
     #[arg(long, value_name = "METHOD")]
     pub method: Option<MethodName>,
-    /// The devices to assign to the peers in turn: cpu, gpu or gpu:NAME. With a single GPU entry, every
-    /// second peer uses the GPU and the others use the CPU.
+    /// Train on cpu, gpu or gpu:NAME.
+    ///
+    /// Several devices are assigned to the peers in turn. With a single GPU entry, every second peer uses the GPU and the
+    /// others use the CPU.
     #[arg(long, value_delimiter = ',', value_name = "DEVICE", default_value = "cpu")]
     pub device: Vec<Device>,
     /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
     /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site.
-    #[arg(long, value_name = "H")]
+    #[arg(long, hide_short_help = true, value_name = "H")]
     pub period: Option<u32>,
     /// Compression of the exchanged updates. f32 is uncompressed; e3m0, stat2 and int2 to int8 are quantized
     /// (not with ef21). tern-loco, sparse-loco and ef21 also accept codecs that rely on error feedback, such
     /// as ternary-336, sign, top-64/4096-stat2 and rand-1/64.
-    #[arg(long, value_name = "CODEC")]
+    #[arg(long, hide_short_help = true, value_name = "CODEC")]
     pub codec: Option<Codec>,
-    /// The training dataset [default: an excerpt of Shakespeare's plays].
+    /// The dataset [default: some of Shakespeare's plays].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
     /// CPU threads per peer [default: the number of cores divided by the number of peers].
-    #[arg(long, value_parser = threads)]
+    #[arg(long, hide_short_help = true, value_parser = threads)]
     pub threads: Option<usize>,
     /// Fixes the initial weights, the sample order and the split into training and validation data [default: random].
-    #[arg(long, value_name = "N")]
+    #[arg(long, hide_short_help = true, value_name = "N")]
     pub seed: Option<u64>,
 }
 
