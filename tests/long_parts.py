@@ -151,10 +151,10 @@ UNEQUAL_JOBS = {
 }
 WORTH = {
     "readme/alone-16": Part(
-        "One machine trains the README's example, as the baseline of `readme/crowd`.", readme_worth.alone
+        "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_worth.alone
     ),
     "readme/crowd": Part(
-        "Four real nodes on home links have the worth that the README states.",
+        "Four real nodes on home links have the speedup that the README states.",
         readme_worth.crowd,
         "root ip /dev/net/tun",
     ),

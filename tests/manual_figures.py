@@ -32,7 +32,7 @@ def claims_in(page: str, text: str) -> Iterator[Claim]:
 
 
 def claims() -> list[Claim]:
-    pages = [*sorted(ROOT.glob("docs/**/*.md")), ROOT / "shaders/README.md"]
+    pages = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), ROOT / "shaders/README.md"]
     return [claim for page in pages for claim in claims_in(str(page.relative_to(ROOT)), page.read_text("utf-8"))]
 
 

@@ -1,4 +1,4 @@
-"""Measures the README's headline: what four real nodes on home links are worth in its example session."""
+"""Measures the README's headline: the speedup of four real nodes on home links, in the tutorial's session."""
 
 import math
 import shutil

@@ -1,7 +1,6 @@
 //! Tests the documentation as a reader uses it: runs its commands as written, and follows its links and paths.
 
 mod examples;
-mod figures;
 mod references;
 
 use std::path::{Path, PathBuf};

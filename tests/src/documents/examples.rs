@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::{documents, read, root};
 use crate::adapters::{chats, write_model};
 
-/// The pages whose commands need nothing but a clone.
+/// The pages that a newcomer follows first, which have a test of their own.
 const FIRST_PAGES: [&str; 2] = ["README.md", "docs/start/first-session.md"];
 
 /// The lines of code blocks that call one of our programs, as words.
@@ -160,10 +160,12 @@ fn stop(running: Option<Running>) {
 }
 
 #[test]
-fn the_readme_and_the_tutorial_work_in_a_bare_clone() {
-    for page in FIRST_PAGES {
-        assert!(Reader::in_bare_clone().follows(&read(page)) >= 4, "{page}");
-    }
+fn the_readme_works_and_its_first_screen_and_the_tutorial_need_only_a_clone() {
+    let [readme, tutorial] = FIRST_PAGES.map(read);
+    let (first_screen, rest) = readme.split_once("\n## ").unwrap();
+    assert!(Reader::in_bare_clone().follows(first_screen) >= 1);
+    assert!(Reader::with_own_files().follows(rest) >= 4);
+    assert!(Reader::in_bare_clone().follows(&tutorial) >= 4);
 }
 
 #[test]
