@@ -221,9 +221,12 @@ impl Task {
             } => {
                 self.on_opened(peer_id, connection_id, &endpoint, num_established.get());
             }
-            SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
+            SwarmEvent::ConnectionClosed { peer_id, connection_id, endpoint, num_established, cause } => {
                 tracing::debug!(peer = %peer_id, cause = ?cause, left = num_established, "connection closed");
                 self.on_closed(peer_id, connection_id, num_established, cause.is_some());
+                if num_established > 0 {
+                    self.repeat_topics(peer_id, connection_id, &endpoint);
+                }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
                 self.on_dial_error(connection_id, error);

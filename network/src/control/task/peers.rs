@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
 use libp2p::core::ConnectedPoint;
+use libp2p::swarm::behaviour::ConnectionEstablished;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
-use libp2p::swarm::{ConnectionId, DialError};
+use libp2p::swarm::{ConnectionId, DialError, FromSwarm, NetworkBehaviour};
 use libp2p::{Multiaddr, PeerId, identify, relay};
 
 use super::{RETRY_DIRECT, Task};
@@ -155,6 +156,20 @@ impl Task {
         } else if let Some(Opened { peer, address, dialled, at }) = restarted {
             self.emit(ControlEvent::Restarted { peer, address, dialled, at });
         }
+    }
+
+    /// Tells a peer this one's gossip topics again, after one of several connections to it has closed. Gossipsub does that only on
+    /// a first connection. But the peer may have lost the old one earlier, in its sleep or with its address, and all topics with it.
+    pub(super) fn repeat_topics(&mut self, peer_id: PeerId, closed: ConnectionId, endpoint: &ConnectedPoint) {
+        self.swarm.behaviour_mut().gossip.on_swarm_event(FromSwarm::ConnectionEstablished(
+            ConnectionEstablished {
+                peer_id,
+                connection_id: closed,
+                endpoint,
+                failed_addresses: &[],
+                other_established: 0,
+            },
+        ));
     }
 
     /// Redials a peer that closed the first connection at once. It does that if it still had connections

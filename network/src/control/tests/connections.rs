@@ -164,3 +164,33 @@ async fn a_peer_that_was_started_again_is_spoken_to_and_not_its_old_process() {
     a.control.publish(session(), b"block 2".to_vec());
     assert_eq!(new.gossip().await.2, b"block 2");
 }
+
+/// A machine that wakes up, or has a new address, has lost connections that its peer still holds.
+#[tokio::test]
+async fn a_peer_that_has_lost_its_connection_first_learns_the_topics_again() {
+    use tokio::net::{TcpListener, TcpStream};
+
+    let mut patient = config(2);
+    patient.limits.duplicate_grace = NEVER;
+    let (mut a, mut b) = (Node::start(1).await, Node::with(patient).await);
+    for node in [&a, &b] {
+        node.control.join_session(session()).await;
+    }
+    let wire = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    a.control.dial(both(wire.local_addr().unwrap())[1].clone(), Some(b.key()));
+    let mut near = wire.accept().await.unwrap().0;
+    let mut far = TcpStream::connect(chaos::socket_of(&b.tcp())).await.unwrap();
+    tokio::select! {
+        () = a.subscribed(b.key()) => {}
+        _ = tokio::io::copy_bidirectional(&mut near, &mut far) => panic!("the connection has ended"),
+    }
+    drop(near);
+    a.disconnected(b.key()).await;
+    a.control.dial(b.quic(), Some(b.key()));
+    let is_new = |event| matches!(event, ControlEvent::Identified { observed, .. } if observed.to_string().contains("quic"));
+    b.next(|event| is_new(event).then_some(())).await;
+    drop(far);
+    a.subscribed(b.key()).await;
+    b.control.publish(session(), b"news".to_vec());
+    assert_eq!(a.gossip().await.2, b"news");
+}
