@@ -197,7 +197,7 @@ def limit(name: str) -> Part:
 
 LINKS_AND_LIMITS = {
     "homes/distant": Part(
-        "All 16 pairs of four kinds of home, and four homes that reach only the creator, follow the printed steps, "
+        "All 25 pairs of five kinds of home, and four homes that reach only the creator, follow the printed steps, "
         "restart twice and end with one digest.",
         command("driftless-measure homes --rtt=200", r"^(\S+): trains after {seconds} s"),
         HOME_ROUTERS,

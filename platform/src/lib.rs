@@ -11,6 +11,7 @@ mod battery;
 #[cfg_attr(windows, path = "crash/windows.rs")]
 pub mod crash;
 pub mod machine;
+pub mod shared_port;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;

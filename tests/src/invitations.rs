@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_tests::peers::program::{Outcome, Running, await_unlocked, run};
+use driftless_tests::peers::program::{Outcome, Running, await_unlocked, eventually, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -47,6 +47,24 @@ impl Sites {
         creator
     }
 
+    /// Starts the creator of a default session, whose table is shared.
+    fn create_shared(&self, options: &str) -> Running {
+        let mut creator = self.start("creator", &format!("new ward --data @rows.csv {options}"));
+        self.keep("first", &creator.event("founded"));
+        creator
+    }
+
+    fn key(&self, site: &str) -> String {
+        self.run(site, "identity --json").object()["key"].as_str().unwrap().into()
+    }
+
+    /// Whether a new machine with this invitation gets nothing.
+    fn is_shut_out(&self, site: &str, file: &str) -> bool {
+        let outcome = self.run(site, &format!("join @{file} {NODE} --listen 127.0.0.1:0"));
+        let is_empty = self.path(site).join("sessions").read_dir().into_iter().flatten().next().is_none();
+        outcome.code == Some(1) && outcome.stderr.contains("admits only invited peers") && is_empty
+    }
+
     fn invite(&self, file: &str, options: &str) {
         self.keep(file, &self.run("creator", &format!("invite --json {options}")).object());
     }
@@ -85,7 +103,7 @@ fn revoke_reports_what_happened() {
     let mut member = sites.join("member", "first");
     let height = member.event("joined")["height"].as_u64();
     delegate.until("the member's block", |line| line["event"] == "block" && line["height"].as_u64() > height);
-    let key = sites.run("member", "identity --json").object()["key"].as_str().unwrap().to_owned();
+    let key = sites.key("member");
     sites.run("delegate", &format!("revoke {key}")).refused(1, &["nothing was revoked", "remove members"]);
     let removed = sites.run("creator", &format!("revoke {key} --json")).object();
     assert_eq!((&removed["in_effect"], &removed["open_invitations"]), (&json!(true), &json!([first])));
@@ -138,4 +156,82 @@ fn a_follower_uses_up_a_single_use_invitation_for_good() {
     let second = sites.run("second", &format!("join @once --data @rows.csv {NODE} --listen 127.0.0.1:0"));
     assert!(second.code == Some(1) && second.stderr.contains("invitation"), "{second:?}");
     sites.join("follower", "once").event("block");
+}
+
+const ENDLESS: &str = "--model linear --stop-at 1000M --period 50";
+
+#[test]
+fn in_a_default_session_a_revoked_or_used_invitation_and_a_banned_member_open_nothing() {
+    let sites = Sites::new();
+    let _creator = sites.create_shared(ENDLESS);
+    sites.invite("once", "--once");
+    let mut member = sites.start("member", "join @once");
+    member.event("joined");
+    assert!(!sites.run("creator", "revoke @first").stderr.contains("limits only who trains"));
+
+    // A member can still invite a follower, which the creator serves too, and that one can invite another.
+    sites.keep("members", &sites.run("member", "invite --json").object());
+    let read = |file| Invitation::from_text(&std::fs::read_to_string(sites.path(file)).unwrap()).unwrap();
+    let at_creator = Invitation { ticket: read("members").ticket, ..read("first") };
+    std::fs::write(sites.path("at-creator"), at_creator.to_text().unwrap()).unwrap();
+    let mut follower = sites.start("follower", "join @at-creator");
+    follower.event("block");
+    sites.keep("followers", &sites.run("follower", "invite --json").object());
+    sites.start("guest", "join @followers").event("block");
+
+    sites.run("creator", &format!("revoke {}", sites.key("member"))).done();
+    eventually("the member's refusal", || (sites.run("member", "invite").code == Some(1)).then_some(()));
+    std::thread::scope(|scope| {
+        for file in ["first", "once", "members", "at-creator"] {
+            let sites = &sites;
+            scope.spawn(move || assert!(sites.is_shut_out(&format!("with-{file}"), file), "{file}"));
+        }
+    });
+    // The chain goes on without the member and its follower.
+    let height = |site| sites.run(site, "status --json").object()["height"].as_u64().unwrap();
+    let (banned, others) = (height("creator"), || ["member", "follower"].map(height));
+    eventually("later blocks", || (height("creator") > banned + 3).then_some(()));
+    assert!(others().iter().all(|height| *height <= banned), "{:?} after {banned}", others());
+}
+
+#[test]
+fn in_a_session_for_an_earlier_release_the_commands_say_who_can_still_read() {
+    let sites = Sites::new();
+    let mut manifest =
+        sites.run("creator", &format!("new ward --data @rows.csv {ENDLESS} --print-manifest")).done();
+    let table = manifest.find("[extensions.revocable_readers]").unwrap();
+    let end = table + manifest[table..].find("value = true").unwrap() + "value = true".len();
+    manifest.replace_range(table..end, "");
+    std::fs::write(sites.path("manifest.toml"), manifest).unwrap();
+    let _creator = sites.create_shared("--manifest @manifest.toml");
+    for command in ["invite --once", "invite --until 1h", "revoke @first"] {
+        let notes = sites.run("creator", command).stderr;
+        assert!(notes.contains("Anyone who was ever invited can still get"), "{command}: {notes}");
+    }
+}
+
+#[test]
+fn the_creator_hands_the_vote_to_a_friend_and_takes_it_back() {
+    let sites = Sites::new();
+    let creator = sites.create_shared(ENDLESS);
+    let mut friends = ["a", "b"].map(|site| sites.start(site, "join @first"));
+    friends.iter_mut().for_each(|friend| drop(friend.event("joined")));
+    let (status, voter) = (|site| sites.run(site, "status --json").object(), sites.key("a"));
+    eventually("a path between the friends", || status("a")["paths"].get(sites.key("b")).map(drop));
+    sites.run("b", &format!("change --voter {voter}")).refused(1, &["only the session's owner"]);
+    sites.run("creator", &format!("change --voter {}", &voter[..8])).done();
+    sites.stop("creator", creator);
+    let left = status("a")["height"].as_u64().unwrap();
+    let both_train = |line: &Value| line["event"] == "block" && line["counted"] == 2;
+    friends[1].until("blocks without the creator", |line| {
+        both_train(line) && line["height"].as_u64() > Some(left + 3)
+    });
+
+    let mut creator = sites.start("creator", "run");
+    creator.event("block");
+    sites.run("creator", "change --voter me").done();
+    assert_eq!(status("creator")["voter"], true);
+    eventually("the friend's return to training", || (status("a")["voter"] == false).then_some(()));
+    let back = status("creator")["height"].as_u64();
+    creator.until("a block with all three", |line| line["counted"] == 3 && line["height"].as_u64() > back);
 }

@@ -74,7 +74,7 @@ fn three_pairs_of_homes_follow_the_printed_steps_to_one_digest() {
             return driftless_tests::skip(format!("{program} is not installed"));
         }
     }
-    let outcome = launch("measure homes --stun-first upnp,carrier plain,plain carrier,ipv6");
+    let outcome = launch("measure homes --stun-first upnp,carrier plain,shifted carrier,ipv6");
     println!("{}", outcome.stdout);
     assert_eq!(outcome.code, Some(0), "{}", outcome.stderr);
 }

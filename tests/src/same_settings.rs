@@ -58,6 +58,7 @@ fn settings(manifest: &Manifest) -> Value {
     fields["extensions"]["owner"] = json!(manifest.extensions().owner.is_some());
     // The node enforces this, and the simulator has no uninvited peers.
     fields["extensions"]["invited_readers"] = Value::Null;
+    fields["extensions"]["revocable_readers"] = Value::Null;
     fields["data"] = json!((manifest.data.is_private(), manifest.data.houses()));
     fields
 }

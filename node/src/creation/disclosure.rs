@@ -10,11 +10,13 @@ use crate::terminal::output::Output;
 /// File names that a note lists at most.
 const NAMED: usize = 4;
 
-/// Sets the extension `invited_readers` if it is wanted and applies. Elsewhere it would only keep earlier releases out.
-pub(super) fn restrict_readers(manifest: &mut Manifest, is_wanted: bool) {
+/// Sets the extensions `invited_readers` and `revocable_readers` if they apply: both if the restriction `is_new`, and otherwise those
+/// that the manifest has. Elsewhere they would only keep earlier releases out.
+pub(super) fn restrict_readers(manifest: &mut Manifest, is_new: bool) {
     let (features, mut extensions) = (manifest.features(), manifest.extensions());
-    extensions.invited_readers =
-        is_wanted && features.extensions && !features.closed && manifest.admission != Admission::Open;
+    let applies = features.extensions && !features.closed && manifest.admission != Admission::Open;
+    extensions.invited_readers = applies && (is_new || extensions.invited_readers);
+    extensions.revocable_readers = extensions.invited_readers && (is_new || extensions.revocable_readers);
     manifest.set_extensions(extensions);
 }
 

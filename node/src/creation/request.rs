@@ -158,8 +158,7 @@ impl Request {
         }
         if draft.manifest.features().extensions {
             draft.manifest.set_owner(Some(creator.signer.key()));
-            let is_restricted = draft.manifest.extensions().invited_readers || self.restricts_readers();
-            restrict_readers(&mut draft.manifest, is_restricted);
+            restrict_readers(&mut draft.manifest, self.restricts_readers());
             let mut extensions = draft.manifest.extensions();
             extensions.recovery = self.has_recovery();
             extensions.seats = self.seats.or(extensions.seats);
@@ -209,7 +208,7 @@ impl Request {
         !self.declines_recovery && !matches!(&self.source, Source::Manifest(file) if file.declines_recovery())
     }
 
-    /// Whether the session gets the extension `invited_readers` unasked. A manifest file that names its rules may be meant for
+    /// Whether the session gets the extensions for invited readers unasked. A manifest file that names its rules may be meant for
     /// members with an earlier release.
     fn restricts_readers(&self) -> bool {
         let Source::Manifest(file) = &self.source else { return true };

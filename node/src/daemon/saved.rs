@@ -101,8 +101,11 @@ pub(crate) fn joined_before(
     let mut before = SettingsWithProxy::of_session(dir, &folder)?;
     before.settings.contribute = None;
     let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
-    let ticket =
-        invitation.ticket.clone().filter(|ticket| !is_follower_ticket(&folder, ticket)).or_else(ticket);
+    let ticket = invitation
+        .ticket
+        .clone()
+        .filter(|ticket| !ticket.is_for_followers() && !is_follower_ticket(&folder, ticket))
+        .or_else(ticket);
     Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
 }
 

@@ -72,6 +72,22 @@ impl Admittance {
         plain.or_else(|| self.group_grant(session, issuer, joiner).map(|(grant, _)| grant))
     }
 
+    /// Which of these peers has made the ticket, if it is one for followers and `joiner` has it.
+    #[doc(hidden)]
+    pub fn followers_issuer(
+        &self,
+        session: Hash,
+        peers: impl IntoIterator<Item = PeerKey>,
+        joiner: PeerKey,
+    ) -> Option<PeerKey> {
+        let (scope, (domain, terms)) =
+            (Scope { session, generation: 0 }, Grant::FOLLOWERS.terms(self.ticket));
+        if !self.ticket.verify(Domain::Admittance, scope, &joiner, &self.signature) {
+            return None;
+        }
+        peers.into_iter().find(|peer| peer.verify(domain, scope, &terms, &self.word))
+    }
+
     /// What a group's ticket grants, and the group's size.
     pub(crate) fn group_grant(
         &self,
@@ -109,6 +125,8 @@ impl Admittance {
 }
 
 impl Grant {
+    pub(crate) const FOLLOWERS: Grant = Grant { guest: Guest::Anybody, role: Role::Follow };
+
     /// All grants that admit `joiner`. A ticket does not say what it grants, so its signature is checked against each.
     fn all(joiner: PeerKey) -> impl Iterator<Item = Grant> {
         let guests = [Guest::Anybody, Guest::One, Guest::Key(joiner)];

@@ -40,6 +40,9 @@ pub struct Ticket {
     word: Signature,
 }
 
+/// The secret of a member's ticket for followers begins with this, since its holder cannot tell who has signed it.
+const FOR_FOLLOWERS: [u8; 8] = [0; 8];
+
 impl Ticket {
     /// A ticket to `session`. It is derived deterministically from the serial number.
     pub fn issue(issuer: &Signer, session: Hash, serial: u64) -> Ticket {
@@ -70,6 +73,21 @@ impl Ticket {
         let ticket = Ticket::granting(grant, creator, session, serial);
         let terms = (ticket.key(), (grant, size.checked_next_power_of_two().unwrap_or(0)));
         Ticket { word: creator.sign(Domain::GroupTicket, Scope { session, generation: 0 }, &terms), ..ticket }
+    }
+
+    /// The ticket with which a peer that may not invite members invites followers, in a session with `revocable_readers`.
+    #[doc(hidden)]
+    pub fn for_followers(issuer: &Signer, session: Hash, serial: u64) -> Ticket {
+        let mut secret = Ticket::issue(issuer, session, serial).secret;
+        secret[..FOR_FOLLOWERS.len()].copy_from_slice(&FOR_FOLLOWERS);
+        let ticket = Signer::from_seed(secret).key();
+        Ticket { secret, word: Grant::FOLLOWERS.word(issuer, Scope { session, generation: 0 }, ticket) }
+    }
+
+    /// Whether this is such a ticket.
+    #[doc(hidden)]
+    pub fn is_for_followers(&self) -> bool {
+        self.secret.starts_with(&FOR_FOLLOWERS)
     }
 
     /// The public key by which the ticket is revoked.

@@ -29,6 +29,10 @@ pub enum ExtendedMessage {
     Downloading(DownloadState),
     /// The answer to `Downloading`: some of the other joiners.
     Downloaders(Vec<(PeerKey, DownloadState)>),
+    /// The owner's request before it makes a member the sole voter. The driver answers it.
+    GetUnreached,
+    /// The answer to `GetUnreached`: up to 16 of the active members with which the sender has no data connection.
+    Unreached(Vec<PeerKey>),
 }
 
 /// How far a joiner's download has come. All joiners of a session cut its files into the same pieces.
@@ -84,6 +88,10 @@ pub enum ExtendedOutput {
 }
 
 impl ExtendedMessage {
+    /// The most members in `Unreached`.
+    #[doc(hidden)]
+    pub const MAX_UNREACHED: usize = 16;
+
     /// The canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         wire::encode(&(TAG, self))
@@ -93,7 +101,7 @@ impl ExtendedMessage {
     pub fn from_bytes(bytes: &[u8]) -> Result<ExtendedMessage, WireError> {
         match wire::decode("message", bytes, limits::MESSAGE)? {
             (TAG, message) if Self::is_bounded(&message) => Ok(message),
-            (TAG, _) => Err(WireError::OutOfBounds { what: "message", field: "download" }),
+            (TAG, _) => Err(WireError::OutOfBounds { what: "message", field: "length" }),
             _ => Err(WireError::OutOfBounds { what: "message", field: "tag" }),
         }
     }
@@ -104,6 +112,7 @@ impl ExtendedMessage {
             ExtendedMessage::Downloaders(all) => {
                 all.len() <= DownloadState::MAX_LISTED && all.iter().all(|(_, state)| state.is_bounded())
             }
+            ExtendedMessage::Unreached(members) => members.len() <= Self::MAX_UNREACHED,
             _ => true,
         }
     }
@@ -128,6 +137,8 @@ mod tests {
         let state = DownloadState { addresses: vec!["a".into()], held: vec![5], claimed: vec![1] };
         assert_eq!(ExtendedMessage::Downloading(state.clone()).to_bytes(), [40, 4, 1, 1, b'a', 1, 5, 1, 1]);
         assert_eq!(ExtendedMessage::Downloaders(Vec::new()).to_bytes(), [40, 5, 0]);
+        assert_eq!(ExtendedMessage::GetUnreached.to_bytes(), [40, 6]);
+        assert_eq!(ExtendedMessage::Unreached(Vec::new()).to_bytes(), [40, 7, 0]);
         let too_long = ExtendedMessage::Downloading(DownloadState { held: vec![0; 1025], ..state });
         assert!(ExtendedMessage::from_bytes(&too_long.to_bytes()).is_err());
         assert!(Message::from_bytes(&bytes).is_err());

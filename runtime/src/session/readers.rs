@@ -1,4 +1,4 @@
-//! Who may read a session with the extension `invited_readers`: any peer that has an invitation, or has the manifest already.
+//! Who may read a session with the extension `invited_readers`, but not `revocable_readers`: any peer that has an invitation, or has the manifest already.
 //!
 //! Every peer that connects sees the session's ID, but not the manifest whose hash it is. The *follower's ticket* is derived
 //! from the manifest, so peers recognize each other by it however far their chains are behind, and each can invite followers.
@@ -29,7 +29,7 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    /// Returns `None` if the session is public or closed.
+    /// Returns `None` if the session is public, or revocations end the right to read it.
     pub(crate) fn new(charter: &Arc<Charter>) -> Option<Readers> {
         Some(Readers {
             charter: charter.clone(),
@@ -70,17 +70,19 @@ impl Readers {
     }
 }
 
-/// The ticket that lets its holder read the session, but not train. Public and closed sessions have none.
+/// The ticket that lets its holder read the session, but not train. Other kinds of session have none.
 pub(crate) fn follower_ticket(charter: &Charter) -> Option<Ticket> {
-    charter.features.invited_readers.then(|| {
+    (charter.features.invited_readers && !charter.features.revocable_readers).then(|| {
         let seed = blake3::derive_key("driftless follower ticket", &charter.manifest.canonical_bytes());
         Ticket::issue(&Signer::from_seed(seed), charter.session, 0)
     })
 }
 
-/// An invitation's ticket, unless it is the follower's ticket, which the chain does not accept.
+/// An invitation's ticket, unless it is only for followers, which the chain does not accept.
 pub(crate) fn member_ticket(charter: &Charter, ticket: Option<&Ticket>) -> Option<Ticket> {
-    ticket.filter(|ticket| follower_ticket(charter).as_ref() != Some(ticket)).cloned()
+    ticket
+        .filter(|ticket| !ticket.is_for_followers() && follower_ticket(charter).as_ref() != Some(ticket))
+        .cloned()
 }
 
 /// Whether this is the follower's ticket of the session in `folder`.

@@ -13,6 +13,8 @@ pub enum Ports {
     Kept,
     /// Every connection gets a random port (symmetric NAT).
     Changed,
+    /// Each port has another number, which is the same for all destinations.
+    Shifted,
 }
 
 /// Hosts on one LAN behind a router that drops unsolicited packets. It translates IPv4 addresses and routes
@@ -104,6 +106,7 @@ fn translate(router: &Namespace, ports: Ports) -> Result<(), Failure> {
     let masquerade = match ports {
         Ports::Kept => "masquerade",
         Ports::Changed => "masquerade fully-random",
+        Ports::Shifted => "meta l4proto { tcp, udp } masquerade to : th sport ^ 32768",
     };
     router.run("nft", &["-f", "-"], &rules(masquerade)).map(drop)
 }

@@ -1,4 +1,4 @@
-//! The four common kinds of home connection, each with one host.
+//! The five common kinds of home connection, each with one host.
 
 use std::net::Ipv4Addr;
 
@@ -29,6 +29,8 @@ pub enum HomeKind {
     Carrier,
     /// IPv6 behind a firewall. IPv4 gets random ports, as with DS-Lite, so hole punching needs IPv6.
     Ipv6,
+    /// A NAT that gives each port another number, but a fixed one, as do carriers that assign port ranges.
+    Shifted,
 }
 
 /// A home of one kind, with its host.
@@ -53,6 +55,7 @@ impl Residence {
             HomeKind::Upnp | HomeKind::Plain => Home::new(link, Ports::Kept),
             HomeKind::Carrier => Home::behind_carrier(link),
             HomeKind::Ipv6 => Home::new(link, Ports::Changed),
+            HomeKind::Shifted => Home::new(link, Ports::Shifted),
         }?;
         let host = home.host()?;
         host.inside.run("nft", &["-f", "-"], RECORDER)?;

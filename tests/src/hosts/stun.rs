@@ -9,8 +9,10 @@ const OPTIONS: &str =
     "-n --stun-only --no-cli --no-tls --no-dtls --relay-threads=0 --log-file=stdout --pidfile=pid --db=users";
 
 impl Link {
-    /// Answers STUN requests on the standard port. Fails where the program is not installed.
+    /// Answers STUN requests on the standard port and the next one. Fails where the program is not installed.
     pub fn serve_stun(&self) -> Result<Server, Failure> {
-        Server::start(&self.end, "turnserver", OPTIONS, &[], PORT)
+        let options =
+            format!("{OPTIONS} --listening-ip={ip} --aux-server={ip}:{}", PORT + 1, ip = self.addresses()[0]);
+        Server::start(&self.end, "turnserver", &options, &[], PORT)
     }
 }

@@ -13,6 +13,7 @@ use super::sessions::{SessionArgument, about, ask_running, show_warning};
 use crate::daemon::local_socket::Verb;
 use crate::error::CommandError;
 use crate::states::earlier::{Earlier, rollback_target};
+use crate::terminal::hints::with_dir;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
 use driftless_runtime::offline::{self, Offline};
@@ -58,7 +59,13 @@ pub(crate) struct Options {
     /// Make this member the owner. Only it can then change the session, or hand that right back.
     #[arg(long, group = "changes", value_name = "KEY")]
     owner: Option<String>,
-    /// Confirm a change that looks mistyped, or an --end that has been reached already, which ends the session now.
+    /// Make this member the sole voter, so that the session goes on while you are offline. `--voter me` takes the vote back.
+    #[arg(long, group = "changes", value_name = "KEY", conflicts_with_all = [
+        "end", "learning_rate", "period", "rollback", "pause", "resume", "unban", "owner"
+    ])]
+    voter: Option<String>,
+    /// Confirm a change that looks mistyped, a --voter that some members cannot reach, or an --end that has been reached already,
+    /// which ends the session now.
     #[arg(long)]
     yes: bool,
 }
@@ -155,6 +162,9 @@ impl Options {
 
 pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
+    if let Some(voter) = &options.voter {
+        return hand_vote(&folder, &voter.trim().to_lowercase(), options, output).await;
+    }
     let changes = options.changes(&folder, output)?;
     let question = about(Verb::Change, &options.which).changing(changes.clone());
     let mut objects =
@@ -171,6 +181,30 @@ pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result
         output.result(object, || match object.get("height").and_then(Value::as_u64) {
             Some(height) => format!("after height {height}, {change}"),
             None => format!("not in effect yet: {change}. It needs a block. This peer keeps submitting it, also after a restart"),
+        });
+    }
+    Ok(())
+}
+
+/// Changes the sole voter, which takes a reset and not a signed change.
+async fn hand_vote(
+    folder: &Folder,
+    typed: &str,
+    options: &Options,
+    output: Output,
+) -> Result<(), CommandError> {
+    let me = folder.identity()?.map(|signer| signer.key());
+    let voter = me.filter(|_| typed == "me").map_or_else(|| resolve(folder, typed, &options.which), Ok)?;
+    let mut question = about(Verb::Reset, &options.which).meant(options.yes);
+    question.voter = Some(voter);
+    for object in ask_running(folder, question).await? {
+        output.result(&object, || match me == Some(voter) {
+            true => "this peer is the sole voter again".into(),
+            false => with_dir(&format!(
+                "{} is the sole voter, so this node may stop. `driftless change --voter me` takes the vote back. If the session ends \
+                 meanwhile, a member's `driftless serve` lets you get the final model",
+                voter.short()
+            )),
         });
     }
     Ok(())

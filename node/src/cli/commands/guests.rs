@@ -145,6 +145,9 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));
         }
+        if key.is_some() || *once || until.is_some() {
+            note_lasting_access(&folder, object, "the restriction", output);
+        }
     }
     verdict.iter().for_each(|verdict| output.note(&format!("reach: {}", verdict.with_reason())));
     Ok(())
@@ -176,8 +179,27 @@ pub(crate) async fn revoke(
             .meant(is_own)
     };
     let objects = ask_running(&folder, question).await?;
-    objects.iter().for_each(|object| report(object, is_key, output));
+    for object in &objects {
+        report(object, is_key, output);
+        note_lasting_access(&folder, object, "a revocation", output);
+    }
     Ok(())
+}
+
+/// Says so if `what` cannot keep anyone from reading the session of an answer.
+fn note_lasting_access(folder: &Folder, answer: &Map<String, Value>, what: &str, output: Output) {
+    let session = offline::pick(folder, Some(&text_of(answer, "session"))).ok();
+    let features = session.and_then(|session| Some(session.manifest().ok()?.manifest().features()));
+    let Some(features) = features.filter(|features| !features.revokes_reading()) else { return };
+    let who = match features.is_public() {
+        true => "Anyone who connects can still get its model, and its dataset unless that is private",
+        false => {
+            "Anyone who was ever invited can still get its model and its dataset, and can invite other readers"
+        }
+    };
+    output.note(&format!(
+        "note: in this session {what} limits only who trains. {who}. A new session without --open prevents that"
+    ));
 }
 
 /// Says what came of a revocation.

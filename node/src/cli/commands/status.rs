@@ -178,6 +178,8 @@ fn node_lines(object: &Object) -> Vec<String> {
     let labels = [
         ("depends_on", "voters"),
         ("voters_warning", "voters"),
+        ("candidate_warning", "seat"),
+        ("reach_warning", "reach"),
         ("disk", "disk"),
         ("barred", "barred"),
         ("warning", "warning"),

@@ -267,7 +267,7 @@ pub(crate) fn create_under(
     extensions.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
     // The parent has begun already.
     (extensions.min_members, extensions.imported_adapters) = (0, false);
-    let had_invited_readers = std::mem::take(&mut extensions.invited_readers);
+    let readers = [&mut extensions.invited_readers, &mut extensions.revocable_readers].map(std::mem::take);
     manifest.set_extensions(extensions);
     let mut under_new_rules = Manifest { rules: rules.unwrap_or(EXTENSIBLE_RULES), ..manifest.clone() };
     derive_extensions(&mut under_new_rules);
@@ -276,10 +276,11 @@ pub(crate) fn create_under(
     let owner = manifest.features().extensions.then(|| creator.key());
     let mut extensions = manifest.extensions();
     (extensions.owner, extensions.recovery) = (owner, has_recovery && owner.is_some());
+    [extensions.invited_readers, extensions.revocable_readers] = readers.map(|had| had && owner.is_some());
     manifest.set_extensions(extensions);
     // With the same access as before, the members of an earlier release can stay.
     let changes_access = inherited.admission == Admission::Open || parent.charter.is_closed();
-    super::disclosure::restrict_readers(&mut manifest, had_invited_readers || changes_access && has_recovery);
+    super::disclosure::restrict_readers(&mut manifest, changes_access && has_recovery);
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(NewSession { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

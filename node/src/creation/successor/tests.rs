@@ -158,6 +158,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
         "full_work",
         "planned_link",
         "invited_readers",
+        "revocable_readers",
         "class_shares",
         "statistics",
         "wide_statistics",

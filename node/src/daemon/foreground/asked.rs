@@ -163,6 +163,11 @@ impl Foreground {
                 let answer = changing::change(running.control.clone(), self.node.key(), question);
                 return drop(tokio::spawn(async move { request.answer(answer.await) }));
             }
+            (Verb::Reset, _) if let (Some(voter), Ok(running)) = (question.voter, self.running(session)) => {
+                let answer =
+                    resetting::hand_vote(self.node.clone(), running.control.clone(), voter, question.yes);
+                return drop(tokio::spawn(async move { request.answer(answer.await) }));
+            }
             (Verb::Reset, _) if let Ok(running) = self.running(session) => {
                 let (done, reset) = (
                     confirmations(&question, &[session]),
@@ -253,6 +258,12 @@ impl Foreground {
         group: Option<u16>,
     ) -> Result<Vec<Value>, String> {
         let status = self.running(session)?.status.borrow().clone();
+        let (head, me) = (self.running(session)?.control.roster().head.clone(), self.node.key());
+        if head.is_some_and(|(charter, control)| {
+            charter.features.revocable_readers && control.convicted.contains(&me)
+        }) {
+            return Err("this peer was removed from the session, so it cannot invite anyone".into());
+        }
         let invitation = match (restrictions, group) {
             (None, None) => self.node.invitation(session, &status),
             _ => self.node.invitation_for_group(

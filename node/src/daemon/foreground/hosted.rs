@@ -73,6 +73,8 @@ pub(super) struct Hosted {
     pub tensorboard: Option<EventFile>,
     /// Whether it stays online after its end.
     pub stays_online: bool,
+    /// Since when none of its other members is connected, and whether that has lasted long enough to say so.
+    pub solitude: Option<(Instant, bool)>,
     pub awaiting: super::awaiting::Awaiting,
 }
 
@@ -123,6 +125,7 @@ impl Hosted {
             trend: TREND.read(folder),
             tensorboard: None,
             stays_online: false,
+            solitude: None,
             awaiting: Default::default(),
         }
     }

@@ -258,6 +258,7 @@ impl Foreground {
                     self.steer().await;
                     self.serve_deferred().await;
                     self.report_reach();
+                    self.report_solitude();
                     self.report_awaited();
                     self.draw();
                 }

@@ -166,6 +166,13 @@ impl Foreground {
         object["voters_warning"] =
             standing.as_ref().and_then(Standing::voters_warning).filter(|_| !hosted.is_finished()).into();
         object["missing_voters"] = json!(standing.map(|standing| standing.missing).unwrap_or_default());
+        let obstacle =
+            hosted.running.as_ref().and_then(|running| running.control.roster().seat_obstacle.clone());
+        object["candidate_warning"] = obstacle
+            .filter(|_| !hosted.is_finished())
+            .map(|obstacle| format!("this peer cannot become a voter at present: {obstacle}"))
+            .into();
+        object["reach_warning"] = hosted.solitude_warning().into();
         object["pending_changes"] =
             json!(hosted.running.as_ref().map(|running| running.control.roster().pending.clone()));
         let connected = hosted.running.as_ref().filter(|_| hosted.is_live());

@@ -1,14 +1,18 @@
 //! Makes the node reachable, and says who can reach it.
 
+use std::time::{Duration, Instant};
+
 use driftless_protocol::Hash;
 use libp2p::Multiaddr;
 use serde_json::json;
 
 use super::Foreground;
+use super::hosted::Hosted;
 use crate::daemon::local_socket::Request;
 use crate::daemon::reach::{self, Changes, Verdict};
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
+use crate::terminal::hints::with_dir;
 use crate::terminal::report::short;
 use driftless_runtime::session::node::RouterAnswer;
 
@@ -18,6 +22,21 @@ pub(crate) struct Reaching {
     pub is_due: bool,
     /// The router's answer when that was last looked at.
     known: RouterAnswer,
+}
+
+/// Members that can reach this node have come back by then.
+const SOLITUDE: Duration = Duration::from_secs(60);
+
+impl Hosted {
+    pub(super) fn solitude_warning(&self) -> Option<String> {
+        self.solitude.filter(|(_, has_lasted)| *has_lasted).map(|_| {
+            format!(
+                "no other member of {} is connected. If this machine's address has changed, they cannot find it: send them a new \
+                 invitation from `driftless invite`, with which they join again",
+                self.name()
+            )
+        })
+    }
 }
 
 impl Foreground {
@@ -71,6 +90,24 @@ impl Foreground {
                     ));
                 }
             });
+        }
+    }
+
+    /// Notes since when a peer that invites has been without the members that it has had, and says once what they may need.
+    pub(super) fn report_solitude(&mut self) {
+        let me = self.node.key();
+        for hosted in self.sessions.values_mut() {
+            let is_alone = hosted.running.iter().any(|running| {
+                let roster = running.control.roster();
+                let had_others = roster.credit.totals.keys().any(|key| *key != me);
+                running.status.borrow().status.invites && had_others && roster.connected.is_empty()
+            });
+            let is_alone = is_alone && !hosted.is_finished();
+            let (since, was_said) = hosted.solitude.take().unwrap_or((Instant::now(), false));
+            hosted.solitude = is_alone.then(|| (since, since.elapsed() >= SOLITUDE));
+            if let Some(warning) = hosted.solitude_warning().filter(|_| !was_said) {
+                self.output.note(&format!("note: {}", with_dir(&warning)));
+            }
         }
     }
 

@@ -117,6 +117,9 @@ pub struct Question {
     /// With `overview`: make these changes, and report only who can reach the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reach: Option<Box<super::reach::Changes>>,
+    /// With `reset`: the member that takes over from a sole voter that is online.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) voter: Option<PeerKey>,
 }
 
 /// What `inspect`, `fetch` and `open` need of the command that hands a session over.
@@ -152,6 +155,7 @@ impl Question {
             changes: Vec::new(),
             interactive: false,
             reach: None,
+            voter: None,
         }
     }
 

@@ -38,7 +38,7 @@ impl NextStep {
             _ if own.addresses.is_empty() || invitation.is_empty() => NextStep::Relay,
             _ if ipv4.is_empty() => NextStep::InvitersAddress,
             _ if !ipv4.iter().any(has_port) => NextStep::Relay,
-            Nat::KeepsPorts(_) => NextStep::Reply,
+            Nat::KeepsPorts(_) | Nat::OtherPort(_) => NextStep::Reply,
             Nat::NotAsked | Nat::NoAnswer => NextStep::OwnAddress,
         })
     }

@@ -108,12 +108,14 @@ impl Verdict {
                     `driftless run --listen auto`"
                 .into();
         }
+        let behind_nat = |ip| {
+            format!(
+                "this node is behind NAT at {ip}, so joiners in other networks must send you the reply that `join` prints"
+            )
+        };
         let step = match exposure.nat {
-            Nat::KeepsPorts(ip) => {
-                return format!(
-                    "this node is behind NAT at {ip}, so joiners in other networks must send you the reply that `join` prints"
-                );
-            }
+            Nat::KeepsPorts(ip) => return behind_nat(ip),
+            Nat::OtherPort(outer) => return behind_nat(outer.ip()),
             Nat::ChangesPorts(_) => {
                 let ways = if exposure.has_ipv6() { "UPnP or IPv6" } else { "UPnP" };
                 return format!(

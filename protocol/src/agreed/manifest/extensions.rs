@@ -112,6 +112,8 @@ pub struct Extensions {
     pub imported_adapters: bool,
     /// How peers build an external model from a pretrained one, so that they need no script.
     pub recipe: Option<Recipe>,
+    /// See [`Features::revocable_readers`](super::Features::revocable_readers).
+    pub revocable_readers: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -203,6 +205,7 @@ impl Extensible for Extensions {
             hub_model,
             imported_adapters,
             recipe,
+            revocable_readers,
             #[cfg(test)]
             example,
         } = self;
@@ -248,6 +251,7 @@ impl Extensible for Extensions {
             Field { name: "hub_model", since: Version(0, 5, 0), value: hub_model },
             Field { name: "imported_adapters", since: Version(0, 5, 0), value: imported_adapters },
             Field { name: "recipe", since: Version(0, 5, 0), value: recipe },
+            Field { name: "revocable_readers", since: Version(0, 5, 0), value: revocable_readers },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

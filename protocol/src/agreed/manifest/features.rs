@@ -84,6 +84,8 @@ pub struct Features {
     pub planned_link: Option<PlannedLink>,
     /// The session is not closed, but its messages and data are only for peers that have an invitation or its manifest.
     pub invited_readers: bool,
+    /// Such a session asks for an invitation that is still valid, and not for the manifest. Its members can invite followers.
+    pub revocable_readers: bool,
     /// The end and the schedule follow the rows that invited sites report. The manifest's are for epochs of this many samples.
     pub pooled_epochs: Option<u64>,
     /// A step of SPSA or FZOO takes any number of invited members and grows with them. Only steps that have an effect are counted.
@@ -94,6 +96,11 @@ impl Features {
     /// Whether any peer that connects can read the session, without an invitation.
     pub fn is_public(&self) -> bool {
         !self.closed && !self.invited_readers
+    }
+
+    /// Whether a revocation or a ban also ends the right to read the session.
+    pub fn revokes_reading(&self) -> bool {
+        self.closed || self.revocable_readers
     }
 }
 
@@ -153,6 +160,8 @@ impl Manifest {
         let screened = strict && self.averages_unknown_members();
         let base = self.origin.base().zip(self.model.language());
         let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.extensions().owner);
+        let invited_readers =
+            self.extensions().invited_readers && self.admission != Admission::Open && !closed;
         let full_work = self.counts_full_work();
         let overlaps = self.trains_during_exchanges();
         let timed_rounds = self
@@ -184,9 +193,8 @@ impl Manifest {
             timed_rounds,
             tuned_for: self.extensions().tuned_for,
             closed,
-            invited_readers: self.extensions().invited_readers
-                && self.admission != Admission::Open
-                && !closed,
+            invited_readers,
+            revocable_readers: invited_readers && self.extensions().revocable_readers && owner.is_some(),
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),
             chunk_clipping: screened,

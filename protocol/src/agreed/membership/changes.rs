@@ -102,6 +102,14 @@ impl ControlPage {
         self.extensions().is_some_and(|extensions| extensions.established.binary_search(key).is_ok())
     }
 
+    /// The present members, and the former ones that may rejoin with a revoked invitation. Some may be banned.
+    #[doc(hidden)]
+    pub fn members_and_established(&self) -> impl Iterator<Item = PeerKey> {
+        let established = self.extensions().into_iter().flat_map(|extensions| &extensions.established);
+        let former = established.copied().filter(|key| self.index_of(key).is_none());
+        self.members.iter().map(|member| member.key).chain(former)
+    }
+
     pub(crate) fn establish(&mut self, key: PeerKey) {
         self.change_extensions(|extensions| {
             if let Err(at) = extensions.established.binary_search(&key)

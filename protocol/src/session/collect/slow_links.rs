@@ -59,8 +59,8 @@ impl SlowLinks {
             ));
         } else if cx.charter.administrator(&cx.state.control).is_none_or(|owner| owner == cx.me) {
             cx.warn(format!(
-                "peer {} {finding}, and the others do not wait for it. It needs a faster link, unless its disk is full or its machine is busy; if no peer can follow, check this \
-                 machine's uplink and --up. Otherwise {successor}",
+                "peer {} {finding}, and the others do not wait for it. Its own `driftless status` says whether the cause is its link, \
+                 its disk or its machine. If no peer can follow, check this machine's uplink and --up. If its link is too slow, {successor}",
                 peer.short()
             ));
         }

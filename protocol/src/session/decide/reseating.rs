@@ -44,7 +44,9 @@ pub(super) fn seats_of_chosen(cx: &Context, mut chosen: Vec<PeerKey>) -> Result<
     if !(1..=MAX_SEATS).contains(&chosen.len()) {
         return Err(format!("a committee must have 1 to {MAX_SEATS} seats, not {}", chosen.len()));
     }
-    if let Some(key) = chosen.iter().find(|key| !is_of_session(cx, key) || is_convicted(cx, key)) {
+    // The owner may have been removed for its absence.
+    let is_outside = |key: &&PeerKey| **key != cx.me && !is_of_session(cx, key) || is_convicted(cx, key);
+    if let Some(key) = chosen.iter().find(is_outside) {
         return Err(format!("{} is not a member of this session", key.short()));
     }
     let here = |key: &&PeerKey| **key == cx.me || cx.connected.contains(key);

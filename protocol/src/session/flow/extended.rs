@@ -28,7 +28,9 @@ impl Session {
                 _,
                 ExtendedMessage::Metrics(..)
                 | ExtendedMessage::Downloading(_)
-                | ExtendedMessage::Downloaders(_),
+                | ExtendedMessage::Downloaders(_)
+                | ExtendedMessage::GetUnreached
+                | ExtendedMessage::Unreached(_),
             ) => {}
             ExtendedInput::HasDownloaders(has_any) => self.participation.set_downloaders(now, has_any),
             ExtendedInput::Finished(slot, done) => self.remainder_done(now, slot, done),

@@ -1,4 +1,4 @@
-//! Manages the gossip key of a session that is not public. In a closed session it is rotated whenever a member is removed.
+//! Manages the gossip key of a session that is not public. If a revocation ends the right to read, each one rotates it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -31,14 +31,14 @@ impl Ciphers {
 
     /// Whether this peer has a key for the message that no member has who was removed before it.
     pub fn may_gossip(&self, cx: &Context, message: &Message) -> bool {
-        !cx.charter.is_closed()
+        !cx.charter.features.revokes_reading()
             || self
                 .cipher_for(cx, message)
                 .is_none_or(|(since, _)| since.saturating_add(removals(message)) >= out(cx))
     }
 
     fn cipher_for(&self, cx: &Context, message: &Message) -> Option<(&u32, &Cipher)> {
-        let is_last = cx.charter.is_closed() && removals(message) > 0;
+        let is_last = cx.charter.features.revokes_reading() && removals(message) > 0;
         self.known.iter().rev().find(|(since, _)| !is_last || **since < out(cx))
     }
 
@@ -59,7 +59,7 @@ impl Ciphers {
     /// After a member was removed, the session's creator issues a new secret to the others.
     pub fn close_circle(&mut self, cx: &mut Context) {
         let out = out(cx);
-        if cx.charter.is_closed()
+        if cx.charter.features.revokes_reading()
             && cx.charter.administrator(&cx.state.control) == Some(cx.me)
             && out > self.announced_out()
         {
@@ -68,7 +68,7 @@ impl Ciphers {
     }
 
     pub fn circle_received(&mut self, cx: &mut Context, statement: Signed<Circle>) {
-        let is_new = cx.charter.is_closed() && statement.content.out > self.announced_out();
+        let is_new = cx.charter.features.revokes_reading() && statement.content.out > self.announced_out();
         let is_from_creator = cx.charter.issuers(&cx.state.control).any(|key| key == statement.by);
         if is_new && is_from_creator && statement.holds(Domain::Circle, circle_scope(cx)) {
             let cipher = Cipher::new(&cx.charter, Some(&statement.signature));

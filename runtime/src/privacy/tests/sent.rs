@@ -110,6 +110,8 @@ fn only_one_extended_message_is_about_the_data_of_a_site() {
         ExtendedMessage::TooSlow(Default::default()),
         ExtendedMessage::Downloading(Default::default()),
         ExtendedMessage::Downloaders(Vec::new()),
+        ExtendedMessage::GetUnreached,
+        ExtendedMessage::Unreached(Vec::new()),
     ];
     assert_eq!(all, harmless, "a message that depends on a site's data needs an entry in its audit log");
 }

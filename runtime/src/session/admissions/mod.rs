@@ -1,4 +1,4 @@
-//! Who may enter a session: checks the invitations that peers present to a closed one, and carries out revocations.
+//! Who may enter a session: checks the invitations that peers present to it, and carries out revocations.
 //!
 //! The chain has the last word on both. This module adds what the chain does not know: followers, and revocations that no
 //! block has yet.
@@ -15,6 +15,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::{Admittance, Guest};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::control::Control;
+use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::{
     check_invited, check_revocation, check_ticket, is_revoked, may_invite,
@@ -32,12 +33,14 @@ const MAX_ADMITTED: usize = 4096;
 /// The interval at which revocations that no block has are submitted again.
 const RESUBMIT: Duration = Duration::from_secs(5);
 
-/// Who is admitted to one running closed session.
+/// Who is admitted to one running session.
 #[derive(Debug)]
 pub struct Admissions {
     charter: Arc<Charter>,
     me: PeerKey,
     folder: SessionFolder,
+    /// The proof of this peer's own invitation.
+    own: Option<Admittance>,
     inner: Mutex<Inner>,
 }
 
@@ -55,6 +58,8 @@ struct Presented {
     ticket: PeerKey,
     issuer: PeerKey,
     is_reusable: bool,
+    /// Whether its issuer may invite only followers.
+    is_for_followers: bool,
 }
 
 /// A single-use ticket, and the peer that used it.
@@ -81,7 +86,12 @@ impl Admissions {
         control: Control,
     ) -> Admissions {
         let inner = Inner { control, admitted: BTreeMap::new(), unannounced: Vec::new() };
-        Admissions { charter, me, folder, inner: Mutex::new(inner) }
+        Admissions { charter, me, folder, own: None, inner: Mutex::new(inner) }
+    }
+
+    /// For a peer that has joined with this ticket.
+    pub(crate) fn invited_with(self, ticket: Option<&Ticket>) -> Admissions {
+        Admissions { own: ticket.map(|ticket| ticket.admit(self.charter.session, self.me)), ..self }
     }
 
     /// Whether this peer is the creator or owner, or has presented an invitation that is still valid.
@@ -97,9 +107,11 @@ impl Admissions {
     /// Checks a peer's invitation, and returns whether it is valid.
     pub(crate) fn admit(&self, peer: PeerKey, shown: &Admittance) -> bool {
         let control = self.control();
-        let Ok((grant, issuer)) = check_invited(&self.charter, &control, shown, peer) else { return false };
-        let presented =
-            Presented { ticket: shown.ticket, issuer, is_reusable: grant.guest == Guest::Anybody };
+        let Ok((grant, issuer)) = check_invited(&self.charter, &control, shown, peer) else {
+            return self.charter.features.revocable_readers && self.admit_follower(&control, peer, shown);
+        };
+        let is_reusable = grant.guest == Guest::Anybody;
+        let presented = Presented { ticket: shown.ticket, issuer, is_reusable, is_for_followers: false };
         let is_known = self.lock().admitted.get(&peer).is_some_and(|known| known.ticket == shown.ticket);
         if is_known {
             return true;
@@ -125,6 +137,39 @@ impl Admissions {
             inner.admitted.insert(peer, presented);
         }
         true
+    }
+
+    /// Checks an invitation from a peer that may invite only followers. All peers accept a member's. That of a follower is accepted
+    /// only by its issuer, and the guest hears its host in return.
+    fn admit_follower(&self, control: &ControlPage, peer: PeerKey, shown: &Admittance) -> bool {
+        if self.lock().admitted.get(&peer).is_some_and(|known| known.is_for_followers) {
+            return true;
+        }
+        let session = self.charter.session;
+        let hosts =
+            control.members_and_established().chain([self.me]).filter(|host| self.may_host(control, host));
+        let guest = || Some((shown.ticket, shown.followers_issuer(session, hosts, peer)?));
+        let host = || {
+            self.own
+                .as_ref()
+                .and_then(|own| Some((own.ticket, own.followers_issuer(session, [peer], self.me)?)))
+        };
+        let valid = guest().or_else(host).filter(|(ticket, _)| check_ticket(control, ticket, peer).is_ok());
+        let mut inner = self.lock();
+        if let Some((ticket, issuer)) = valid.filter(|_| inner.admitted.len() < MAX_ADMITTED) {
+            inner
+                .admitted
+                .insert(peer, Presented { ticket, issuer, is_reusable: true, is_for_followers: true });
+        }
+        valid.is_some()
+    }
+
+    /// Whether a peer's invitations for followers hold. They end with its ban, or with its own right to read.
+    fn may_host(&self, control: &ControlPage, host: &PeerKey) -> bool {
+        let is_member = *host != self.me || control.has_part(host);
+        let is_invited =
+            || self.own.as_ref().is_some_and(|own| check_ticket(control, &own.ticket, self.me).is_ok());
+        control.convicted.binary_search(host).is_err() && (is_member || is_invited())
     }
 
     /// The uses of this peer's single-use invitations since the last call.
@@ -160,9 +205,15 @@ impl Admissions {
     /// Follows the chain: drops the peers whose invitations are no longer valid.
     pub(crate) fn follow(&self, control: &Control) {
         let mut inner = self.lock();
-        inner.admitted.retain(|peer, Presented { ticket, issuer, .. }| {
+        inner.admitted.retain(|peer, Presented { ticket, issuer, is_for_followers, .. }| {
+            let has_issuer = match is_for_followers {
+                true => self.may_host(control, issuer),
+                false => {
+                    may_invite(&self.charter, control, issuer) || self.outlasts_issuer(control, peer, issuer)
+                }
+            };
             check_ticket(control, ticket, *peer).is_ok()
-                && (may_invite(&self.charter, control, issuer) || self.outlasts_issuer(control, peer, issuer))
+                && has_issuer
                 && !is_revoked(control, *issuer, *ticket)
         });
         inner.control = control.clone();

@@ -38,6 +38,8 @@ pub struct Roster {
     pub pending: Vec<Change>,
     /// After the last block: the peers that lack it, each with whether it is still downloading the session's files.
     pub awaited: BTreeMap<PeerKey, bool>,
+    /// Why this peer does not stand for a seat, although its user wants that.
+    pub seat_obstacle: Option<String>,
 }
 
 impl Roster {
@@ -175,6 +177,7 @@ impl Driver {
             is_restored: self.session.state().control.height == self.session.chain_end(),
             pending: self.pending_changes(),
             awaited: self.awaited(),
+            seat_obstacle: self.candidacy.obstacle(),
         });
     }
 }

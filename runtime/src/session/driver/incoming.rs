@@ -21,8 +21,9 @@ impl Driver {
                 Ok(ExtendedMessage::Metrics(metrics, named)) => {
                     self.validation_received(from, metrics, named)
                 }
-                Ok(ExtendedMessage::TooSlow(peer))
-                    if peer == self.parts.control.key() && self.had_disk_trouble() => {}
+                Ok(ExtendedMessage::TooSlow(peer)) if peer == self.parts.control.key() => {
+                    self.found_too_slow(from)
+                }
                 Ok(message) if self.parts.members.hears(&from) => {
                     self.session.handle_extended(self.now(), ExtendedInput::Message(from, message))
                 }
@@ -75,7 +76,7 @@ impl Driver {
             Ok(Message::Show(shown)) => {
                 let is_valid = self.parts.members.invite(from, &shown, &self.session.state().control);
                 // In other sessions a hello follows, which is answered.
-                if is_valid && self.parts.members.is_closed() && !self.addresses.has_greeted(&from) {
+                if is_valid && self.parts.members.checks_invitations() && !self.addresses.has_greeted(&from) {
                     self.greet(from);
                 }
             }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use driftless_protocol::agreed::block::{Admittance, Height};
+use driftless_protocol::agreed::block::{Admittance, Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::state::State;
@@ -27,8 +27,8 @@ pub(crate) struct Members {
     /// Whether peers without a seat download results from each other.
     has_swarm: bool,
     /// Whether every peer needs an invitation that is still valid.
-    is_closed: bool,
-    /// Present if the session is neither closed nor public.
+    checks_invitations: bool,
+    /// Present if it does not, and the session is not public.
     readers: Option<Readers>,
     /// Present if the session has revocations.
     admissions: Option<Arc<Admissions>>,
@@ -41,6 +41,7 @@ struct Inner {
     /// Members and voters at that height.
     known: BTreeSet<PeerKey>,
     voters: BTreeSet<PeerKey>,
+    owner: Option<PeerKey>,
     /// The contributors selected for the open slots.
     selected: BTreeSet<PeerKey>,
     /// Recently accepted blobs. At most [`Members::most`] per known key.
@@ -80,13 +81,14 @@ impl Members {
         let lengths = lengths.map(|bytes| bytes + charter.manifest.wide_bytes()).collect();
         let contributors = usize::from(charter.manifest.max_contributors);
         let selected = selected(state, head, contributors);
-        let inner = Inner { known: known(state), voters: voters(state), selected, ..Inner::default() };
+        let owner = charter.owner(&state.control);
+        let inner = Inner { known: known(state), voters: voters(state), owner, selected, ..Inner::default() };
         Members {
             lengths,
             streams: charter.lengths.len(),
             contributors,
             has_swarm: charter.manifest.combine.encoding().is_some(),
-            is_closed: charter.is_closed(),
+            checks_invitations: charter.features.revokes_reading(),
             readers: Readers::new(charter),
             admissions,
             inner: Mutex::new(inner),
@@ -133,14 +135,14 @@ impl Members {
         self.has_swarm
     }
 
-    /// Whether non-members are refused.
-    pub fn is_closed(&self) -> bool {
-        self.is_closed
+    /// Whether non-members are refused unless their invitation is still valid.
+    pub fn checks_invitations(&self) -> bool {
+        self.checks_invitations
     }
 
-    /// Who is admitted, if the session is closed.
+    /// Who is admitted, if the session checks invitations.
     pub fn admissions(&self) -> Option<&Arc<Admissions>> {
-        self.admissions.as_ref().filter(|_| self.is_closed)
+        self.admissions.as_ref().filter(|_| self.checks_invitations)
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
@@ -161,6 +163,11 @@ impl Members {
         self.lock().known.contains(peer)
     }
 
+    /// Whether this peer is a member, a voter or the owner, who stays that when it is removed for its absence.
+    pub fn expects(&self, peer: &PeerKey) -> bool {
+        self.knows(peer) || self.lock().owner == Some(*peer)
+    }
+
     /// All members, and the voters among them.
     pub fn members_and_voters(&self) -> (BTreeSet<PeerKey>, BTreeSet<PeerKey>) {
         let inner = self.lock();
@@ -176,6 +183,11 @@ impl Members {
         }
         (inner.height, inner.known, inner.voters) = (height, known(state), voters(state));
         inner.selected = selected(state, head(), self.contributors);
+        let mut owners = state.control.changes().iter().filter_map(|(_, change)| match change {
+            Change::Owner(key) => Some(*key),
+            _ => None,
+        });
+        inner.owner = owners.next_back().or(inner.owner);
         if let Some(admissions) = &self.admissions {
             admissions.follow(&state.control);
         }
@@ -228,7 +240,7 @@ mod tests {
         let selected = selected.iter().copied().collect();
         let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
-            is_closed: false,
+            checks_invitations: false,
             readers: None,
             admissions: None,
             has_swarm: false,

@@ -6,6 +6,7 @@
 
 mod act;
 mod audited;
+mod candidacy;
 mod clipped;
 mod conclusion;
 mod credit;
@@ -14,6 +15,7 @@ mod gossip;
 mod incoming;
 mod invited;
 mod kept_states;
+mod link_use;
 mod members;
 mod neighbours;
 mod overhead;
@@ -135,7 +137,7 @@ pub(crate) struct Parts {
     pub hello: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// Proof that this peer was invited, for peers that do not know it as a member yet.
     pub admittance: Option<Admittance>,
-    /// Whether to become a candidate once this peer is known to be dialable.
+    /// Whether to be a candidate while this peer has the connections for that.
     pub stand: bool,
     /// Where connected peers listen.
     pub neighbours: Neighbours,
@@ -189,6 +191,8 @@ pub(crate) struct Driver {
     /// When to repeat unanswered hellos.
     greet_again: tokio::time::Instant,
     dialling: Dialling,
+    candidacy: candidacy::Candidacy,
+    link_use: link_use::LinkUse,
     downloaders: downloaders::Downloaders,
     exchange: credit::Exchange,
     overhead: Overhead,
@@ -242,6 +246,8 @@ impl Driver {
             pushes: BTreeMap::new(),
             greet_again: tokio::time::Instant::now() + GREET_AGAIN,
             dialling: Dialling::default(),
+            candidacy: Default::default(),
+            link_use: link_use::LinkUse::new(origin),
             downloaders: Default::default(),
             stored_gossip_key: 0,
             noisy: BTreeMap::new(),
@@ -298,6 +304,7 @@ impl Driver {
             self.validate().await;
             self.keep_older_state().await;
             self.act_on_outputs().await?;
+            self.measure_link();
             self.store_clipped();
             self.report_noise().await;
             self.report_wait().await;
@@ -337,7 +344,7 @@ impl Driver {
             news = Shards::next(self.parts.shards.as_mut()) => self.shard_news(news).await?,
             () = sleep_until(Some(self.greet_again)) => {
                 self.greet_the_silent();
-                self.stand_if_dialled();
+                self.review_candidacy();
                 self.follow_downloaders();
                 self.exchange_credit();
                 self.supply().await?;

@@ -1,12 +1,10 @@
-//! Shares the addresses of connected members, and tests whether this peer is dialable. A candidate for the
-//! committee must be dialable, so it asks members to dial it back.
+//! Shares the addresses of connected members, and dials back those that ask for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::agreed::limits;
-use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::message::{Introduction, Message};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -27,11 +25,12 @@ const SHARED_ADDRESSES: usize = 4;
 /// Returns the listen addresses of connected peers.
 pub(crate) type Neighbours = Arc<dyn Fn() -> Vec<(PeerKey, Vec<Multiaddr>)> + Send + Sync>;
 
-/// The times of the last dial-back requests, sent and received.
+/// The times of the last dial-back requests, sent and received, and of the last attempts at a missing data connection.
 #[derive(Debug, Default)]
 pub(super) struct Dialling {
     asked: BTreeMap<PeerKey, Instant>,
     dialled_back: BTreeMap<PeerKey, Instant>,
+    reached_out: BTreeMap<PeerKey, Instant>,
 }
 
 fn is_due(last: &mut BTreeMap<PeerKey, Instant>, peer: PeerKey, pause: Duration) -> bool {
@@ -43,19 +42,21 @@ fn is_due(last: &mut BTreeMap<PeerKey, Instant>, peer: PeerKey, pause: Duration)
 }
 
 impl Driver {
-    /// Becomes a candidate once another peer has dialled this one; until then, requests dial-backs.
-    pub(super) fn stand_if_dialled(&mut self) {
-        if !self.parts.stand {
-            return;
-        }
-        if self.parts.control.was_dialled() {
-            self.parts.stand = false;
-            return self.feed(Input::Command(Command::Stand(true)));
-        }
+    /// Asks the connected members to dial this peer, which shows whether they can.
+    pub(super) fn ask_for_dials(&mut self) {
         let session = self.session_id();
         for peer in self.parts.control.connected() {
             if self.parts.members.knows(&peer) && is_due(&mut self.dialling.asked, peer, ASK_AGAIN) {
                 let _ = self.parts.control.send(session, peer, Message::DialBack.to_bytes());
+            }
+        }
+    }
+
+    /// Tries again to open data connections to those of these peers that are connected.
+    pub(super) fn reach_out_again(&mut self, peers: &[PeerKey]) {
+        for peer in peers {
+            if self.addresses.has_greeted(peer) && is_due(&mut self.dialling.reached_out, *peer, ASK_AGAIN) {
+                self.reach_out(*peer);
             }
         }
     }

@@ -133,10 +133,10 @@ impl Driver {
     /// Tells a connected peer that this one is in the session.
     pub(super) fn greet(&mut self, peer: PeerKey) {
         let known = self.addresses.greeted_by.contains(&peer);
-        // Unless the session is public, a peer first presents its ticket. In a closed one it sends nothing else to non-members.
+        // Unless the session is public, a peer first presents its ticket. If tickets can be revoked, it sends nothing else to non-members.
         let shown = self.parts.admittance.as_ref().filter(|_| !self.parts.charter.features.is_public());
         let shown = shown.map(|admittance| Message::Show(admittance.clone()));
-        let may_greet = !self.parts.members.is_closed() || self.parts.members.hears(&peer);
+        let may_greet = !self.parts.members.checks_invitations() || self.parts.members.hears(&peer);
         let hello = may_greet.then(|| Message::Hello { data: (self.parts.hello)(), known });
         let session = self.session_id();
         for message in shown.into_iter().chain(hello) {
@@ -154,7 +154,7 @@ impl Driver {
         let rounds = if head == before { rounds + 1 } else { 0 };
         // The others forget the invitation of a banned peer, and cannot tell it when the ban is lifted. All that it notices for
         // certain is that no block comes. The wait limits the cost to one greeting per round on average.
-        let may_be_banned = self.parts.members.is_closed() && rounds >= connected.len();
+        let may_be_banned = self.parts.members.checks_invitations() && rounds >= connected.len();
         self.addresses.stillness = (head, if may_be_banned { 0 } else { rounds });
         for peer in connected {
             if may_be_banned || !self.addresses.greeted_by.contains(&peer) {

@@ -210,6 +210,24 @@ impl Driver {
         self.reporter.disk_changed.is_some_and(|at| at.elapsed() < Duration::from_secs(300))
     }
 
+    /// Gives a warning that stays in the status, unless it is there already.
+    pub(super) fn warn_once(&mut self, text: &str) {
+        if self.reporter.warning.replace(text.into()).as_deref() != Some(text) {
+            self.reporter.stale = true;
+            self.warn_without_waiting(text.into());
+        }
+    }
+
+    /// A driver that is blocked on the disk must not also block on the reader of its events.
+    fn warn_without_waiting(&self, text: String) {
+        tracing::warn!("{text}");
+        let (bytes_sent, bytes_received) = self.traffic();
+        let (event, at) = (Event::Warning(text), self.reporter.origin.elapsed());
+        let disk_use = self.parts.reader.disk_use();
+        let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait: None };
+        let _ = self.reporter.events.try_send(event);
+    }
+
     /// Reports that the store has become unwritable, or writable again.
     pub(super) fn store_trouble(&mut self) {
         let trouble = self.trouble.borrow_and_update().clone();
@@ -217,13 +235,7 @@ impl Driver {
             Some(error) => format!("not voting: {error}; trying again every second"),
             None => "the disk is writable again; resuming".to_owned(),
         };
-        tracing::warn!("{text}");
-        let (bytes_sent, bytes_received) = self.traffic();
-        let (event, at) = (Event::Warning(text), self.reporter.origin.elapsed());
-        let disk_use = self.parts.reader.disk_use();
-        // The driver is blocked on the disk and must not also block on the event's reader.
-        let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait: None };
-        let _ = self.reporter.events.try_send(event);
+        self.warn_without_waiting(text);
         (self.reporter.disk, self.reporter.disk_changed) = (trouble, Some(Instant::now()));
         // Publish now: the driver is blocked on the disk, so no later update may come.
         self.reporter.last = None;

@@ -15,10 +15,12 @@ use driftless_network::control::ReplyHandle;
 impl Driver {
     /// Answers one request on a thread that may block on the disk.
     pub(super) fn serve(&mut self, from: PeerKey, bytes: &[u8], reply: ReplyHandle) {
-        if let Ok(ExtendedMessage::Downloading(state)) = ExtendedMessage::from_bytes(bytes) {
-            reply.send(match self.parts.members.hears(&from) {
-                true => self.downloading(from, state).to_bytes(),
-                false => Message::Refused.to_bytes(),
+        if let Ok(question) = ExtendedMessage::from_bytes(bytes) {
+            reply.send(match question {
+                _ if !self.parts.members.hears(&from) => Message::Refused.to_bytes(),
+                ExtendedMessage::Downloading(state) => self.downloading(from, state).to_bytes(),
+                ExtendedMessage::GetUnreached => self.unreached().to_bytes(),
+                _ => return,
             });
             return;
         }
@@ -34,7 +36,7 @@ impl Driver {
             reply.send(Message::Refused.to_bytes());
             return;
         }
-        if shows && self.parts.members.is_closed() {
+        if shows && self.parts.members.checks_invitations() {
             self.greet(from);
         }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());

@@ -22,7 +22,12 @@ impl Node {
     /// An invitation to a session of this folder, which allows training if this peer may invite.
     pub fn invitation(&self, session: Hash, status: &SessionStatus) -> Result<Invitation, NodeError> {
         if !status.status.invites {
-            return Ok(self.invitation_with(follower_ticket(&self.charter(session)?), session, status));
+            let charter = self.charter(session)?;
+            let ticket = match charter.features.revocable_readers {
+                true => Some(Ticket::for_followers(&self.inner.signer, session, status.status.height)),
+                false => follower_ticket(&charter),
+            };
+            return Ok(self.invitation_with(ticket, session, status));
         }
         let folder = self.inner.folder.session(session);
         let mut ticket = Ticket::issue(&self.inner.signer, session, status.status.height);

@@ -28,6 +28,7 @@ use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::Input;
+use driftless_protocol::session::extended::ExtendedMessage;
 use driftless_protocol::{Hash, PeerKey};
 use futures::future::BoxFuture;
 use libp2p::Multiaddr;
@@ -58,6 +59,7 @@ pub use created::{NewSession, adopt_texts};
 pub use discovery::exposure::Exposure;
 pub use discovery::forwarding::{RouterAnswer, When};
 pub use discovery::listen::has_port;
+pub(crate) use discovery::listen::is_public;
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub use discovery::replies::Reply;
@@ -101,8 +103,8 @@ struct Inner {
     control: Control,
     router: Router,
     forwarding: Mutex<Option<forwarding::Task>>,
-    /// The STUN server's latest answer.
-    nat: Mutex<Nat>,
+    /// The STUN server's latest answer, and the task that keeps its port if that is needed.
+    nat: Mutex<(Nat, tokio::task::JoinSet<()>)>,
     lasting: Arc<Lasting>,
 }
 
@@ -252,6 +254,17 @@ impl Node {
         self.inner.control.connected()
     }
 
+    /// The active members with which a member has no data connection, if it answers.
+    #[doc(hidden)]
+    pub async fn unreached_by(&self, session: Hash, member: PeerKey) -> Option<Vec<PeerKey>> {
+        let reply =
+            self.inner.control.request(session, member, ExtendedMessage::GetUnreached.to_bytes()).await;
+        match ExtendedMessage::from_bytes(&reply.ok()?).ok()? {
+            ExtendedMessage::Unreached(members) => Some(members),
+            _ => None,
+        }
+    }
+
     /// Closes the connections to these peers, which dial again. Only that tells them that a session here has stopped.
     #[doc(hidden)]
     pub fn reconnect(&self, peers: &[PeerKey]) {
@@ -300,12 +313,15 @@ impl Node {
             }
             let reader = store.reader();
             let admissions = charter.features.revocations.then(|| {
-                Arc::new(Admissions::new(
-                    charter.clone(),
-                    self.key(),
-                    inner.folder.session(id),
-                    session.state().control.clone(),
-                ))
+                Arc::new(
+                    Admissions::new(
+                        charter.clone(),
+                        self.key(),
+                        inner.folder.session(id),
+                        session.state().control.clone(),
+                    )
+                    .invited_with(options.ticket.as_ref()),
+                )
             });
             let members =
                 Arc::new(Members::new(&charter, session.state(), session.status().head, admissions.clone()));
@@ -418,6 +434,7 @@ impl Node {
 
     /// Stops the control plane; sessions should have ended before.
     pub async fn shutdown(self) {
+        self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner).1.abort_all();
         self.remove_port_mappings().await;
         self.inner.control.clone().shutdown().await;
         self.inner.data_ports.close();

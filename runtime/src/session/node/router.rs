@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use driftless_protocol::{Hash, PeerKey};
+use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use tokio::sync::{mpsc, watch};
 
+use super::discovery::listen::is_public;
 use super::discovery::neighbourhood::Neighbourhood;
 use super::discovery::tried::Tried;
 use crate::session::driver::{NET, NetEvent, Seen};
@@ -98,8 +100,13 @@ impl Router {
         self.connected.borrow().get(peer).and_then(|seen| seen.address)
     }
 
-    fn note_listening(&self, peer: PeerKey, said: Vec<Multiaddr>) {
-        let addresses = heard(said, self.seen(&peer));
+    /// `remote` is the peer's end of a direct QUIC connection. Behind a NAT with other but fixed ports, only that leads to it.
+    fn note_listening(&self, peer: PeerKey, said: Vec<Multiaddr>, remote: Option<&Multiaddr>) {
+        let mut addresses = heard(said, self.seen(&peer));
+        if let Some(remote) = remote.filter(|remote| !addresses.contains(remote)) {
+            // Most NATs keep the ports of the first two.
+            addresses.insert(addresses.len().min(2), remote.clone());
+        }
         self.listening.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, addresses);
     }
 
@@ -114,7 +121,17 @@ impl Router {
         mut events: mpsc::Receiver<ControlEvent>,
         connected: watch::Sender<BTreeMap<PeerKey, Seen>>,
     ) {
+        let mut remotes: BTreeMap<PeerKey, Multiaddr> = BTreeMap::new();
         while let Some(event) = events.recv().await {
+            if let ControlEvent::Connected { peer, address, .. }
+            | ControlEvent::Restarted { peer, address, .. } = &event
+            {
+                remotes
+                    .insert(*peer, address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect());
+                remotes.retain(|_, remote| {
+                    remote.iter().last() == Some(Protocol::QuicV1) && ip_of(remote).is_some_and(is_public)
+                });
+            }
             match event {
                 ControlEvent::Message { session, from, bytes } => {
                     self.offer(session, NetEvent::Message { from, bytes, gossip: None });
@@ -150,6 +167,7 @@ impl Router {
                     connected.send_modify(|all| {
                         all.remove(&peer);
                     });
+                    remotes.remove(&peer);
                     self.listening.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
                     self.observed.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
                     self.dialled.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
@@ -160,7 +178,7 @@ impl Router {
                     tried.failed(&addresses, &reason.to_string());
                 }
                 ControlEvent::Identified { peer, listen, observed, .. } => {
-                    self.note_listening(peer, listen);
+                    self.note_listening(peer, listen, remotes.get(&peer));
                     if let Some(ip) = ip_of(&observed) {
                         self.observed.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, ip);
                     }

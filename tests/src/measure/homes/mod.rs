@@ -25,7 +25,7 @@ use joining::Step;
 #[derive(Debug, Parser)]
 #[command(after_help = "Example:\n  driftless-measure homes plain,plain upnp,carrier,ipv6")]
 pub struct Arguments {
-    /// The homes of a session, beginning with its creator's: upnp, plain, carrier or ipv6 [default: all pairs, and four
+    /// The homes of a session, beginning with its creator's: upnp, plain, carrier, ipv6 or shifted [default: all pairs, and four
     /// homes that reach only the creator].
     #[arg(value_name = "HOMES")]
     sessions: Vec<String>,
@@ -65,7 +65,7 @@ fn sessions(named: &[String]) -> Result<Vec<Vec<HomeKind>>, Failure> {
         let kinds: Option<Vec<_>> = text.split(',').map(|name| HomeKind::from_str(name, true).ok()).collect();
         kinds.filter(|kinds| (2..=16).contains(&kinds.len())).ok_or_else(|| {
             Failure::setup(format!(
-                "{text}: name 2 to 16 of upnp, plain, carrier and ipv6, separated by commas"
+                "{text}: name 2 to 16 of upnp, plain, carrier, ipv6 and shifted, separated by commas"
             ))
         })
     };
@@ -106,6 +106,6 @@ fn measure(friends: &mut Friends, kinds: &[HomeKind], arguments: &Arguments) -> 
 
 /// Whether two homes can connect without a bootstrap node.
 fn can_connect(creator: HomeKind, joiner: HomeKind) -> bool {
-    use HomeKind::{Ipv6, Plain, Upnp};
-    matches!((creator, joiner), (Upnp, _) | (_, Upnp) | (Plain, Plain) | (Ipv6, Ipv6))
+    use HomeKind::{Ipv6, Plain, Shifted, Upnp};
+    matches!((creator, joiner), (Upnp, _) | (_, Upnp) | (Plain | Shifted, Plain | Shifted) | (Ipv6, Ipv6))
 }

@@ -72,7 +72,7 @@ impl Node {
     /// IP addresses with the data port.
     pub(crate) fn data_addresses(&self, plane: &DataPlane) -> Arc<dyn Fn() -> Vec<String> + Send + Sync> {
         let (advertise, control) = (self.inner.advertise.clone(), self.inner.control.clone());
-        let router = self.inner.router.clone();
+        let (router, ports) = (self.inner.router.clone(), self.inner.data_ports.clone());
         let Some(local) = plane.local_addr().ok().filter(|local| local.port() != 0) else {
             return Arc::new(Vec::new);
         };
@@ -91,6 +91,10 @@ impl Node {
             }
             if addresses.is_empty() {
                 addresses.push(local.to_string());
+            }
+            // Peers combine the first one's port with the address at which they see this node.
+            if let Some(outer) = ports.other_outer(local.port()) {
+                addresses.insert(0, outer.to_string());
             }
             addresses.truncate(driftless_protocol::agreed::limits::ADDRESSES);
             addresses

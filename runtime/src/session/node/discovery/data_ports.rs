@@ -1,7 +1,7 @@
 //! Allocates the UDP ports of the sessions' data planes consecutively, so that they can be forwarded as a
 //! range.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -25,18 +25,21 @@ pub(crate) struct DataPorts {
     /// The first session's socket. It is bound when the node starts, so no other program can take the port in between.
     reserved: Arc<Mutex<Option<DataSocket>>>,
     taken: watch::Sender<BTreeSet<u16>>,
+    /// The public address that the router forwards to each port.
+    forwarded: watch::Sender<BTreeMap<u16, SocketAddr>>,
 }
 
 impl DataPorts {
     /// Binds the first session's port.
     pub fn reserve(first: SocketAddr) -> Result<DataPorts, BindError> {
         let reserved = Arc::new(Mutex::new(Some(DataSocket::bind(first)?)));
-        Ok(DataPorts { first: Some(first), reserved, taken: watch::Sender::default() })
+        Ok(DataPorts { first: Some(first), reserved, ..DataPorts::none() })
     }
 
     /// For a node whose blobs travel only in tunnels.
     pub fn none() -> DataPorts {
-        DataPorts { first: None, reserved: Arc::default(), taken: watch::Sender::default() }
+        let (reserved, taken, forwarded) = Default::default();
+        DataPorts { first: None, reserved, taken, forwarded }
     }
 
     /// A socket on a port that the system chooses.
@@ -88,6 +91,15 @@ impl DataPorts {
     /// Whether the node listens at this address of its machine.
     pub fn covers(&self, ip: IpAddr) -> bool {
         self.first.is_some_and(|first| first.ip().is_unspecified() || first.ip() == ip)
+    }
+
+    pub fn set_forwarded(&self, forwarded: BTreeMap<u16, SocketAddr>) {
+        self.forwarded.send_replace(forwarded);
+    }
+
+    /// The public address that leads to a port, if its number is another one there.
+    pub fn other_outer(&self, port: u16) -> Option<SocketAddr> {
+        self.forwarded.borrow().get(&port).copied().filter(|outer| outer.port() != port)
     }
 
     /// Watches the ports in use.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 use super::forwarding::{Forwarding, RouterAnswer, Task, When};
 use super::listen::{self, Reach};
@@ -115,15 +116,9 @@ impl Node {
     #[doc(hidden)]
     pub async fn exposure(&self, stun: Option<StunServer>) -> Exposure {
         let router = tokio::time::timeout(ROUTER, OptionFuture::from(self.with_forwarding(Task::refresh)));
-        let (_, nat) = tokio::join!(router, OptionFuture::from(stun.map(StunServer::ask)));
-        let nat = nat.unwrap_or_default();
-        *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner) = nat;
-        // The control plane also lists addresses at which peers have seen it. Only this machine's own can be bound.
-        // Some VPNs give their adapters public IPv4 addresses, to which the internet has no route.
+        let (_, nat) = tokio::join!(router, self.ask_stun(stun));
+        let own = self.listen_addresses().into_iter().filter_map(|address| ip_of(&address));
         let source = listen::default_route_sources().into_iter().find(IpAddr::is_ipv4);
-        let is_routed = |ip: &IpAddr| ip.is_ipv6() || source.is_none_or(|source| source == *ip);
-        let is_own =
-            |ip: &IpAddr| listen::is_public(*ip) && is_routed(ip) && UdpSocket::bind((*ip, 0)).is_ok();
         Exposure {
             addresses: self.addresses_for_others(),
             advertised: self
@@ -132,7 +127,7 @@ impl Node {
                 .iter()
                 .find(|address| Reach::of(address) == Reach::World)
                 .cloned(),
-            interfaces: self.listen_addresses().iter().filter_map(ip_of).filter(is_own).collect(),
+            interfaces: public_interfaces(own.filter(|ip| is_own(*ip)), source),
             router: self.router_answer(),
             refusal: self.with_forwarding(|task| task.refusal.borrow().clone()).flatten(),
             nat,
@@ -140,18 +135,61 @@ impl Node {
         }
     }
 
+    /// Asks and remembers what a STUN server sees, and keeps an outer port that has another number.
+    async fn ask_stun(&self, server: Option<StunServer>) -> Nat {
+        let port = self.quic_over_ipv4().as_ref().and_then(listen::port_of);
+        let nat = OptionFuture::from(server.clone().map(|server| server.ask(port))).await.unwrap_or_default();
+        let keeping = server.zip(port).filter(|_| matches!(nat, Nat::OtherPort(_)));
+        let mut keeper = JoinSet::new();
+        keeper.extend(keeping.map(|(server, port)| server.keep_port(port)));
+        *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner) = (nat, keeper);
+        nat
+    }
+
+    /// The machine's own address at which the control plane listens for QUIC over IPv4.
+    fn quic_over_ipv4(&self) -> Option<Multiaddr> {
+        let is_usable = |ip: IpAddr| ip.is_ipv4() && !ip.is_loopback() && is_own(ip);
+        let mut listening = self.listen_addresses().into_iter().filter(|address| !is_relayed(address));
+        listening.find(|address| !listen::is_tcp(address) && ip_of(address).is_some_and(is_usable))
+    }
+
     /// The QUIC address that follows from the STUN server's answer. It has no port if the NAT changes ports, which tells a
     /// joiner that dialling is useless.
     pub(super) fn stun_address(&self) -> Option<Multiaddr> {
-        let listening = self.listen_addresses();
-        let quic = listening.iter().find(|address| {
-            ip_of(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback()) && !listen::is_tcp(address)
-        })?;
-        let nat = *self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner);
+        let quic = self.quic_over_ipv4()?;
+        let nat = self.inner.nat.lock().unwrap_or_else(PoisonError::into_inner).0;
         match nat {
+            // The node's packets may leave by another port than the one that the router has opened.
+            _ if self.router_answer().is_open() => None,
             Nat::KeepsPorts(ip) => quic.replace(0, |_| Some(ip.into())),
-            Nat::ChangesPorts(ip) if Reach::of(quic) != Reach::World => Some(ip.into()),
+            Nat::OtherPort(outer) => listen::moved_to(&quic, outer),
+            Nat::ChangesPorts(ip) if Reach::of(&quic) != Reach::World => Some(ip.into()),
             _ => None,
         }
+    }
+}
+
+/// The control plane also lists addresses at which peers have seen it. Only this machine's own can be bound.
+fn is_own(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
+}
+
+/// The public ones of the machine's addresses. Some VPNs give their adapters public IPv4 addresses, to which the internet has no
+/// route, so only the default route's `source` counts.
+fn public_interfaces(own: impl Iterator<Item = IpAddr>, source: Option<IpAddr>) -> Vec<IpAddr> {
+    own.filter(|ip| listen::is_public(*ip) && (ip.is_ipv6() || source.is_none_or(|source| source == *ip)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_adapter_of_a_vpn_or_proxy_is_no_public_address() {
+        let [home, vpn, proxy, ipv6] =
+            ["192.168.1.2", "26.10.20.30", "198.18.0.1", "2a00::2"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        let public = |source| public_interfaces([home, vpn, proxy, ipv6].into_iter(), Some(source));
+        assert_eq!([public(home), public(proxy), public(vpn)], [vec![ipv6], vec![ipv6], vec![vpn, ipv6]]);
     }
 }

@@ -61,6 +61,20 @@ pub(super) fn is_tcp(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::Tcp(_)))
 }
 
+/// The port of an address, for either transport.
+pub(super) fn port_of(address: &Multiaddr) -> Option<u16> {
+    address.iter().find_map(|part| match part {
+        Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
+        _ => None,
+    })
+}
+
+/// An address with the same transport at the outer address of a NAT.
+pub(super) fn moved_to(address: &Multiaddr, outer: SocketAddr) -> Option<Multiaddr> {
+    let port = if is_tcp(address) { Protocol::Tcp(outer.port()) } else { Protocol::Udp(outer.port()) };
+    address.replace(0, |_| Some(outer.ip().into()))?.replace(1, |_| Some(port))
+}
+
 /// False for a bare IP address, which stands for a NAT that changes ports.
 pub fn has_port(address: &Multiaddr) -> bool {
     ip_of(address).is_none_or(|ip| *address != Multiaddr::from(ip))
@@ -68,7 +82,7 @@ pub fn has_port(address: &Multiaddr) -> bool {
 
 /// Whether the internet routes to an address. A router without a link reports 0.0.0.0, and DS-Lite uses 192.0.0.0/29 (RFC 7335).
 /// Proxies take 198.18.0.0/15, which is for benchmarks (RFC 2544).
-pub(super) fn is_public(ip: IpAddr) -> bool {
+pub(crate) fn is_public(ip: IpAddr) -> bool {
     let is_reserved =
         matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0, _] | [198, 18 | 19, ..]));
     Reach::of(&ip.into()) == Reach::World && !ip.is_unspecified() && !is_reserved

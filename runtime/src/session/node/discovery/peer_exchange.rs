@@ -100,16 +100,16 @@ impl PeerExchange {
         self.router.connected().borrow().keys().copied().collect()
     }
 
-    /// Keeps redialling members after a disconnect, and stops for former members.
+    /// Keeps redialling members after a disconnect, and stops for former members. An owner may be unable to dial them itself.
     fn keep_members(&self, kept: &mut BTreeSet<PeerKey>) {
         for (peer, addresses) in self.router.addresses_from_here(&self.control) {
-            if self.members.knows(&peer) && !addresses.is_empty() {
+            if self.members.expects(&peer) && !addresses.is_empty() {
                 self.control.keep(peer, addresses);
                 kept.insert(peer);
             }
         }
         kept.retain(|peer| {
-            let stays = self.members.knows(peer);
+            let stays = self.members.expects(peer);
             if !stays {
                 self.control.forget(*peer);
             }

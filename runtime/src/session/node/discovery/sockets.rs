@@ -22,7 +22,7 @@ use driftless_network::control::{Control, ControlConfig, ControlError, ControlEv
 
 /// Ports are chosen from this range. It lies below the ephemeral ports, so a port that is free at the first start is
 /// most likely free at the next.
-const PORTS: Range<u16> = 20_000..32_000;
+pub(super) const PORTS: Range<u16> = 20_000..32_000;
 /// How many random ports are tried before the system chooses one.
 const TRIES: usize = 64;
 /// QUIC holds a socket while its connections drain. A port that is in use for longer after a shutdown is another program's.

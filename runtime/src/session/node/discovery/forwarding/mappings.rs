@@ -1,6 +1,6 @@
 //! The port mappings that this node has at its router: all of the wanted ones, or none. A router that is silent keeps them.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use crab_nat::PortMapping;
@@ -8,11 +8,14 @@ use futures::future::{OptionFuture, join_all};
 use igd_next::SearchOptions;
 use tokio::time::Instant;
 
+use super::super::sockets::PORTS;
 use super::upnp::Held;
 use super::{LEASE, LOOK, Port, Refusal, pcp, upnp};
 
 /// The port of UPnP's searches.
 const SSDP: u16 = 1900;
+/// The outer ports that are tried if the router has given the node's own to another machine, or to this one's former address.
+const OTHER_PORTS: u8 = 3;
 
 /// Where routers are asked.
 pub(super) struct Routers {
@@ -47,8 +50,8 @@ enum Method {
 
 /// What is needed to remove a mapping.
 enum Mapping {
-    /// With the beginning of its lease.
-    Upnp(Box<upnp::Router>, Instant),
+    /// With the beginning of its lease, and its outer port.
+    Upnp(Box<upnp::Router>, Instant, u16),
     Pcp(PortMapping),
 }
 
@@ -60,7 +63,7 @@ impl Mapping {
 
 pub(super) struct Mappings {
     routers: Routers,
-    /// PCP's nonces are derived from it.
+    /// PCP's nonces and other outer ports are derived from it.
     secret: [u8; 32],
     open: Vec<(Port, Mapping)>,
     /// Where they lead.
@@ -123,6 +126,18 @@ impl Mappings {
         self.open.is_empty()
     }
 
+    /// The port on the router's outside that leads to this one.
+    pub(super) fn outer(&self, port: Port) -> Option<u16> {
+        self.held(port).map(|mapping| match mapping {
+            Mapping::Upnp(_, _, outer) => *outer,
+            Mapping::Pcp(mapping) => mapping.external_port().get(),
+        })
+    }
+
+    fn held(&self, port: Port) -> Option<&Mapping> {
+        self.open.iter().find_map(|(known, mapping)| (*known == port).then_some(mapping))
+    }
+
     async fn by_upnp(
         &mut self,
         own: IpAddr,
@@ -130,7 +145,7 @@ impl Mappings {
         ports: &[Port],
     ) -> Result<(IpAddr, Duration), Refusal> {
         let known = self.open.iter().find_map(|(_, mapping)| match mapping {
-            Mapping::Upnp(router, _) => Some(upnp::Router::clone(router)),
+            Mapping::Upnp(router, ..) => Some(upnp::Router::clone(router)),
             Mapping::Pcp(_) => None,
         });
         let external = OptionFuture::from(known.as_ref().map(|router| router.external(seen))).await;
@@ -145,18 +160,42 @@ impl Mappings {
             }
         };
         for port in ports {
-            let since = self.open.iter().find_map(|(known, mapping)| match mapping {
-                Mapping::Upnp(_, since) if known == port => Some(*since),
-                _ => None,
-            });
-            let held = since.map_or(Held::No, |since| {
-                if since.elapsed() < LEASE / 2 { Held::Recently } else { Held::Expiring }
-            });
-            let is_renewed = router.map(own, *port, held).await?;
-            let since = since.filter(|_| !is_renewed).unwrap_or_else(Instant::now);
-            self.record(*port, Mapping::Upnp(Box::new(router.clone()), since));
+            let mapping = self.map_by_upnp(&mut router, own, *port).await?;
+            self.record(*port, mapping);
         }
         Ok((external, LEASE))
+    }
+
+    /// Renews a port's mapping, or takes the first outer port that is free.
+    async fn map_by_upnp(
+        &self,
+        router: &mut upnp::Router,
+        own: IpAddr,
+        port: Port,
+    ) -> Result<Mapping, Refusal> {
+        let ((protocol, inner), to) = (port, SocketAddr::new(own, port.1));
+        let present = match self.held(port) {
+            Some(Mapping::Upnp(_, since, outer)) => Some((*outer, Some(*since))),
+            _ => None,
+        };
+        // They are the same after a restart, and for both transports, which share an address in a reply.
+        let others = (0..OTHER_PORTS).map(|index| {
+            let [a, b, ..] = *blake3::keyed_hash(&self.secret, format!("{to} {index}").as_bytes()).as_bytes();
+            PORTS.start + u16::from_le_bytes([a, b]) % (PORTS.end - PORTS.start)
+        });
+        let free = std::iter::once(inner).chain(others).map(|outer| (outer, None));
+        for (outer, since) in present.into_iter().chain(free) {
+            let held = since.map_or(Held::No, |since: Instant| {
+                if since.elapsed() < LEASE / 2 { Held::Recently } else { Held::Expiring }
+            });
+            let is_renewed = match router.map((protocol, outer), to, held).await {
+                Err(Refusal::Taken(_)) => continue,
+                mapped => mapped?,
+            };
+            let since = since.filter(|_| !is_renewed).unwrap_or_else(Instant::now);
+            return Ok(Mapping::Upnp(Box::new(router.clone()), since, outer));
+        }
+        Err(Refusal::Taken(inner))
     }
 
     async fn by_pcp(
@@ -168,7 +207,8 @@ impl Mappings {
         let gateway = (self.routers.gateway)()?;
         let (mut external, mut shortest) = (seen, LEASE);
         for port in ports {
-            let mapping = pcp::map(gateway, own, *port, &self.secret).await?;
+            let held = if let Some(Mapping::Pcp(held)) = self.held(*port) { Some(held) } else { None };
+            let mapping = pcp::map(gateway, own, *port, held, &self.secret).await?;
             shortest = shortest.min(Duration::from_secs(mapping.lifetime().into()));
             self.record(*port, Mapping::Pcp(mapping.clone()));
             external = Some(pcp::check(&mapping, external).await?);
@@ -194,7 +234,7 @@ impl Mappings {
 
 async fn remove(port: Port, mapping: &Mapping) {
     let removed = match mapping {
-        Mapping::Upnp(router, _) => router.unmap(port).await,
+        Mapping::Upnp(router, _, outer) => router.unmap((port.0, *outer)).await,
         Mapping::Pcp(mapping) => mapping.clone().try_drop().await.is_ok(),
     };
     if !removed {

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use igd_next::PortMappingProtocol;
 use libp2p::Multiaddr;
-use libp2p::multiaddr::Protocol;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -21,7 +20,7 @@ use tokio::time::Instant;
 
 use self::mappings::{Mappings, Routers};
 use super::data_ports::DataPorts;
-use super::listen::{default_route_sources, is_public};
+use super::listen::{self, default_route_sources, is_public, moved_to};
 use crate::session::node::router::Router;
 use driftless_network::control::{Control, ip_of};
 
@@ -46,7 +45,7 @@ const REMOVAL: Duration = Duration::from_secs(3);
 /// The most commands that wait for a fresh answer at once.
 const QUESTIONS: usize = 16;
 
-/// A port to forward; the external port has the same number.
+/// A port of this machine to forward.
 type Port = (PortMappingProtocol, u16);
 
 /// When the router is asked.
@@ -85,12 +84,15 @@ struct Wanted {
     data: BTreeSet<u16>,
     /// Where peers see this one, unless that is the address of the present mappings.
     seen: Option<IpAddr>,
+    /// The loss of all peers may mean that the router has restarted.
+    is_alone: bool,
 }
 
 /// Maintains the node's port mappings.
 pub(crate) struct Forwarding {
     control: Control,
     router: Router,
+    data_ports: DataPorts,
     /// Where the data planes listen.
     data: watch::Receiver<BTreeSet<u16>>,
     mappings: Mappings,
@@ -149,6 +151,8 @@ enum Refusal {
     SecondNat(IpAddr),
     #[error("the router does not forward port {port}: {reason}")]
     Port { port: u16, reason: String },
+    #[error("the router forwards port {0} to another machine")]
+    Taken(u16),
     #[error("{reasons}")]
     All { reasons: String, has_second_nat: bool, has_answer: bool },
 }
@@ -183,6 +187,7 @@ impl Forwarding {
         let mut forwarding = Forwarding {
             control,
             router,
+            data_ports: ports.clone(),
             data,
             mappings,
             announced: Vec::new(),
@@ -237,35 +242,35 @@ impl Forwarding {
             .filter(|address| ip_of(address) == Some(own))
             .collect();
         let observed = self.router.observed();
+        let is_alone = observed.is_empty();
         let is_confirmed = self.announced.iter().filter_map(ip_of).any(|ip| observed.contains(&ip));
         let seen = observed.into_iter().find(|ip| ip.is_ipv4() && is_public(*ip) && !is_confirmed);
         let is_due = !listening.is_empty() && (self.when == When::Now || seen.is_some());
-        is_due.then(|| Wanted { own, listening, data: self.data.borrow().clone(), seen })
+        is_due.then(|| Wanted { own, listening, data: self.data.borrow().clone(), seen, is_alone })
     }
 
     /// Asks for all ports and reports the answer. Returns the time until the router is asked again.
     async fn forward(&mut self, wanted: &Wanted) -> Duration {
         let is_first = matches!(*self.answer.borrow(), RouterAnswer::Pending | RouterAnswer::NotAsked);
-        let Wanted { own, listening, data, seen } = wanted;
-        let data = data.iter().map(|port| (PortMappingProtocol::UDP, *port));
-        let ports: Vec<Port> = listening.iter().filter_map(port_of).chain(data).collect();
+        let Wanted { own, listening, data, seen, .. } = wanted;
+        let data_ports = data.iter().map(|port| (PortMappingProtocol::UDP, *port));
+        let ports: Vec<Port> = listening.iter().filter_map(port_of).chain(data_ports).collect();
         self.mappings.search_limit = (is_first || self.retry.is_some()).then_some(FIRST_SEARCH);
         let (answer, pause) = match self.mappings.update(*own, *seen, &ports).await {
             Ok((external, renew_in)) => {
-                self.announce(
-                    listening
-                        .iter()
-                        .filter_map(|address| address.replace(0, |_| Some(external.into())))
-                        .collect(),
-                );
+                let outer =
+                    |port: Port| SocketAddr::new(external, self.mappings.outer(port).unwrap_or(port.1));
+                let addresses =
+                    listening.iter().filter_map(|address| moved_to(address, outer(port_of(address)?)));
+                let (addresses, first) = (addresses.collect(), outer(ports[0]));
+                let data = data.iter().map(|port| (*port, outer((PortMappingProtocol::UDP, *port))));
+                self.data_ports.set_forwarded(data.collect());
+                self.announce(addresses);
                 self.retry = Some(SOON);
                 self.refusal.send_replace(None);
-                // NAT-PMP takes three requests for each port.
-                let check = CHECK.max(REQUEST * ports.len() as u32 * 3);
-                (
-                    RouterAnswer::Opened((external, ports.first().map_or(0, |port| port.1)).into()),
-                    renew_in.min(check),
-                )
+                // NAT-PMP takes two requests for each port.
+                let check = CHECK.max(REQUEST * ports.len() as u32 * 2);
+                (RouterAnswer::Opened(first), renew_in.min(check))
             }
             Err(refusal) => {
                 if self.retry.is_none_or(|retry| retry == SOON) {
@@ -275,6 +280,7 @@ impl Forwarding {
                 self.refusal.send_replace(has_answer.then(|| refusal.to_string()));
                 // The ports of a silent router may well be open.
                 if self.mappings.is_empty() {
+                    self.data_ports.set_forwarded(Default::default());
                     self.announce(Vec::new());
                 }
                 let answer = match refusal {
@@ -303,9 +309,6 @@ impl Forwarding {
 }
 
 fn port_of(address: &Multiaddr) -> Option<Port> {
-    address.iter().find_map(|part| match part {
-        Protocol::Tcp(port) => Some((PortMappingProtocol::TCP, port)),
-        Protocol::Udp(port) => Some((PortMappingProtocol::UDP, port)),
-        _ => None,
-    })
+    let protocol = if listen::is_tcp(address) { PortMappingProtocol::TCP } else { PortMappingProtocol::UDP };
+    Some((protocol, listen::port_of(address)?))
 }

@@ -19,11 +19,12 @@ pub(super) fn default_gateway() -> Result<Ipv4Addr, Refusal> {
     device.ipv4.first().copied().ok_or_else(|| Refusal::NoGateway("it has no IPv4 address".into()))
 }
 
-/// Makes or renews the mapping of a port of `own`.
+/// Makes the mapping of a port of `own`, or renews the `held` one. The router may choose another outer port.
 pub(super) async fn map(
     gateway: Ipv4Addr,
     own: IpAddr,
     (protocol, port): Port,
+    held: Option<&PortMapping>,
     secret: &[u8; 32],
 ) -> Result<PortMapping, Refusal> {
     let refused = |reason: String| Refusal::Port { port, reason };
@@ -33,12 +34,16 @@ pub(super) async fn map(
         PortMappingProtocol::UDP => InternetProtocol::Udp,
     };
     let options = PortMappingOptions {
-        external_port: Some(wanted),
+        external_port: Some(held.map_or(wanted, PortMapping::external_port)),
         lifetime_seconds: Some(LEASE.as_secs() as u32),
         timeout_config: Some(ANSWER),
     };
     let request = BaseMapRequest::new(gateway.into(), own, protocol, wanted);
-    match pcp::port_mapping(request, Some(nonce(secret, protocol, port)), None, options).await {
+    let mapped = match held.map(PortMapping::mapping_type) {
+        Some(PortMappingType::NatPmp) => Err(Failure::Timeout),
+        _ => pcp::port_mapping(request, Some(nonce(secret, protocol, port)), None, options).await,
+    };
+    match mapped {
         // Some NAT-PMP servers ignore requests of a version that they do not know.
         Err(Failure::UnsupportedVersion(_) | Failure::Timeout) => {
             let mapped = natpmp::port_mapping(gateway.into(), protocol, wanted, options).await;
@@ -61,7 +66,7 @@ fn nonce(secret: &[u8; 32], protocol: InternetProtocol, port: u16) -> Nonce {
     [0, 1, 2].map(|at| u32::from_be_bytes(words[at]))
 }
 
-/// A mapping's public address. Fails unless that agrees with `seen` and has the same port number.
+/// A mapping's public address. Fails unless that agrees with `seen`.
 pub(super) async fn check(mapping: &PortMapping, seen: Option<IpAddr>) -> Result<IpAddr, Refusal> {
     let has: IpAddr = match mapping.mapping_type() {
         PortMappingType::Pcp { external_ip, .. } => external_ip.to_canonical(),
@@ -70,11 +75,5 @@ pub(super) async fn check(mapping: &PortMapping, seen: Option<IpAddr>) -> Result
             asked.map_err(|error| Refusal::Address(error.to_string()))?.into()
         }
     };
-    let (inside, outside) = (mapping.internal_port(), mapping.external_port());
-    check_external(has, seen)?;
-    if inside != outside {
-        Err(Refusal::Port { port: inside.get(), reason: format!("it offers port {outside} instead") })
-    } else {
-        Ok(has)
-    }
+    check_external(has, seen)
 }

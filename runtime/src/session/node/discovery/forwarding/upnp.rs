@@ -93,19 +93,20 @@ impl Router {
         }
     }
 
-    /// Forwards a port to `own`: for [`LEASE`], or permanently if the router can do nothing else. Returns whether that has begun a
+    /// Forwards an outer port `to` this machine: for [`LEASE`], or permanently if the router can do nothing else. Returns whether that has begun a
     /// new lease. Some routers refuse to repeat a mapping, which shows that it is still there, and then only a removal renews it.
-    pub async fn map(&mut self, own: IpAddr, port: Port, held: Held) -> Result<bool, Refusal> {
-        let mut added = self.add(own, port).await?;
+    pub async fn map(&mut self, port: Port, to: SocketAddr, held: Held) -> Result<bool, Refusal> {
+        let mut added = self.add(port, to).await?;
         match (&added, held) {
             (Err(AddPortError::PortInUse), Held::Recently) => return Ok(false),
             (Err(AddPortError::PortInUse), Held::Expiring) if self.unmap(port).await => {
-                added = self.add(own, port).await?
+                added = self.add(port, to).await?
             }
             _ => {}
         }
         match added {
             Ok(()) => Ok(true),
+            Err(AddPortError::PortInUse) => Err(Refusal::Taken(port.1)),
             Err(AddPortError::RequestError(error)) if is_silence(&error) => {
                 Err(Refusal::Silent(error.to_string()))
             }
@@ -118,10 +119,10 @@ impl Router {
 
     async fn add(
         &mut self,
-        own: IpAddr,
         (protocol, port): Port,
+        to: SocketAddr,
     ) -> Result<Result<(), AddPortError>, Refusal> {
-        let (gateway, to) = (&self.gateway, SocketAddr::new(own, port));
+        let gateway = &self.gateway;
         let add = |seconds| timeout(self.limit, gateway.add_port(protocol, port, to, seconds, "Driftless"));
         if !self.is_permanent {
             match add(LEASE.as_secs() as u32).await? {

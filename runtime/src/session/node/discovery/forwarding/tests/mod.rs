@@ -112,9 +112,18 @@ async fn a_router_that_does_not_answer_keeps_its_mappings() {
 }
 
 #[tokio::test]
-async fn the_mapping_of_another_machine_is_not_removed() {
+async fn a_port_that_another_machine_has_is_left_to_it_and_another_outer_port_is_kept() {
     let router = MockRouter::start(Upnp::NoRepeats, Pcp::Refuses).await;
     update(&mut node(&router), &PORTS).await.unwrap();
-    update(&mut node(&router), &PORTS).await.unwrap_err();
-    assert_eq!(router.mapped().len(), 3);
+    let mut second = node(&router);
+    update(&mut second, &PORTS).await.unwrap();
+    let outer = PORTS.map(|port| second.outer(port).unwrap());
+    assert!(outer[0] == outer[1] && outer.iter().all(|port| *port > 4002), "{outer:?}");
+    for key in [format!("UDP {}", outer[0]), format!("TCP {}", outer[1]), format!("UDP {}", outer[2])] {
+        assert!(router.mapped().contains(&key), "{key}");
+    }
+    update(&mut second, &PORTS).await.unwrap();
+    assert_eq!(PORTS.map(|port| second.outer(port).unwrap()), outer);
+    second.remove_all().await;
+    assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001", "UDP 4002"]);
 }

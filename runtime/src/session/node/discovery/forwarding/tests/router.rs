@@ -20,7 +20,7 @@ const LIFETIME: u32 = 120;
 pub(super) enum Upnp {
     /// Answers error 725 unless the lease is 0.
     PermanentOnly,
-    /// Answers error 718 for this port.
+    /// Answers error 606 for this port.
     Refuses(u16),
     /// Answers error 402 unless the lease is 0.
     InvalidLease,
@@ -198,7 +198,7 @@ fn action(request: &str, upnp: Upnp, table: &Table) -> Result<String, u16> {
         Upnp::PermanentOnly if argument("NewLeaseDuration") != Some("0") => Err(725),
         Upnp::InvalidLease if argument("NewLeaseDuration") != Some("0") => Err(402),
         Upnp::NoRepeats if table.lock().unwrap().contains_key(&key) => Err(718),
-        Upnp::Refuses(refused) if refused.to_string() == port => Err(718),
+        Upnp::Refuses(refused) if refused.to_string() == port => Err(606),
         _ => {
             table.lock().unwrap().insert(key, Vec::new());
             Ok("<AddPortMappingResponse/>".into())

@@ -1,0 +1,119 @@
+//! Decides whether a peer with `--candidate` stands for a seat. Voters that need a third peer to reach each other, or that members
+//! cannot reach, would make the session slower and less available than its sole voter was.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use driftless_network::blobs::Route;
+use driftless_network::control::{ip_of, is_relayed};
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::session::event::{Command, Input};
+use driftless_protocol::session::extended::ExtendedMessage;
+use tokio::time::Instant;
+
+use super::Driver;
+use crate::session::node::is_public;
+
+/// A candidate withdraws once an obstacle has lasted this long. A voter that has just failed is not one for longer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A member is active if it was counted in one of this many of its last slots, or has had none.
+const RECENT_SLOTS: u32 = 2;
+
+/// Whether this peer stands, and why not.
+#[derive(Debug, Default)]
+pub(super) struct Candidacy {
+    /// What the session was told last. After a start, the chain keeps what it has until then.
+    stands: Option<bool>,
+    /// With the time since which there has been one.
+    obstacle: Option<(String, Instant)>,
+}
+
+impl Candidacy {
+    pub(super) fn obstacle(&self) -> Option<String> {
+        self.obstacle.as_ref().map(|(text, _)| text.clone())
+    }
+}
+
+impl Driver {
+    /// Stands or withdraws, as this peer's connections allow.
+    pub(super) fn review_candidacy(&mut self) {
+        if !self.parts.stand {
+            return;
+        }
+        let obstacle = self.obstacle_to_a_seat();
+        let since = self.candidacy.obstacle.take().map_or_else(Instant::now, |(_, since)| since);
+        let stands = obstacle.is_none();
+        self.candidacy.obstacle = obstacle.map(|text| (text, since));
+        self.publish_roster();
+        if (stands || since.elapsed() >= PATIENCE) && self.candidacy.stands.replace(stands) != Some(stands) {
+            self.feed(Input::Command(Command::Stand(stands)));
+        }
+    }
+
+    fn obstacle_to_a_seat(&mut self) -> Option<String> {
+        let (me, control) = (self.parts.control.key(), self.session.state().control.clone());
+        let is_elected = matches!(self.parts.charter.manifest.committee, Committee::Elected { .. });
+        if !is_elected || control.seat_of(&me).is_some() {
+            return None;
+        }
+        let has_role = control.may_vote().contains(&me) || self.parts.charter.founding_seats().contains(&me);
+        if self.parts.charter.is_closed() && control.has_part(&me) && !has_role {
+            return Some(
+                "its invitation lacks the role for that; ask for one from `driftless invite --role vote`"
+                    .into(),
+            );
+        }
+        let remedy =
+            "UPnP on the router, or a forwarded port with --listen and --advertise, would let peers in";
+        if !self.parts.control.was_dialled() {
+            self.ask_for_dials();
+            return Some(format!("no member has been able to connect to it. {remedy}"));
+        }
+        let unreached = without_direct_path(&control, me, self.is_open_to_all(), &self.parts.plane.routes());
+        self.reach_out_again(&unreached);
+        let more =
+            if unreached.len() > 1 { format!(" and {} others", unreached.len() - 1) } else { String::new() };
+        Some(format!("it has no direct connection with {}{more}. {remedy}", unreached.first()?.short()))
+    }
+
+    /// Whether the peers that are not connected could dial this one too: it has a public address, or the session uses none.
+    fn is_open_to_all(&self) -> bool {
+        let is_outside = |ip: IpAddr| ip.is_ipv4() && is_public(ip);
+        let listening = self.parts.control.listen_addresses();
+        listening.iter().filter(|address| !is_relayed(address)).filter_map(ip_of).any(is_outside)
+            || !self.addresses.greeted().iter().filter_map(|peer| self.addresses.seen(peer)).any(is_outside)
+    }
+
+    /// The answer to the owner, who may be about to make this peer the sole voter. A bootstrap node's relay will do for that.
+    pub(super) fn unreached(&self) -> ExtendedMessage {
+        let (me, routes) = (self.parts.control.key(), self.parts.plane.routes());
+        let lacks_path = |member: &PeerKey| *member != me && !routes.contains_key(member);
+        let members = active_members(&self.session.state().control).filter(lacks_path);
+        ExtendedMessage::Unreached(members.take(ExtendedMessage::MAX_UNREACHED).collect())
+    }
+}
+
+/// The peers to which a voter needs a direct path, and `me` has none: the voters that are present and, unless it `is_open` to all,
+/// the active members, any of which may be seated in the same block.
+fn without_direct_path(
+    control: &ControlPage,
+    me: PeerKey,
+    is_open: bool,
+    routes: &BTreeMap<PeerKey, Route>,
+) -> Vec<PeerKey> {
+    let seats = control.seats.iter().zip(&control.attendance);
+    let voters =
+        seats.filter(|(_, attendance)| !attendance.vacant && attendance.missed == 0).map(|(key, _)| *key);
+    let others = active_members(control).filter(|key| !is_open && !control.seats.contains(key));
+    voters.chain(others).filter(|key| *key != me && routes.get(key) != Some(&Route::Direct)).collect()
+}
+
+fn active_members(control: &ControlPage) -> impl Iterator<Item = PeerKey> {
+    let members = control.members.iter();
+    let active =
+        members.filter(|member| member.counted == 0 || member.recent.trailing_zeros() < RECENT_SLOTS);
+    active.map(|member| member.key)
+}
