@@ -11,7 +11,7 @@ A module uses only those below it:
     session     the nodes of one session, and the commands of its owner
     script      a machine on which a PyTorch script trains (`training` is that script)
     node        a machine that runs the program
-    network     routers, links and servers (`wire` delays their packets)
+    network     routers, links and servers (`wire` delays their packets, and `gateway` is a faulty router)
     plan        what a seed draws
     kinds       the kinds of session, and their data
     waiting     complaints, the story, and waiting for a condition

@@ -8,7 +8,7 @@ from pathlib import Path
 from .kinds import BATCH, EPSILON, MOST_SITES, REQUIRED_ROWS, ROWS
 from .node import Node, Object
 from .session import Session
-from .waiting import expect, tell, until
+from .waiting import TIMEOUT, clock, expect, tell, until
 
 # No mishap justifies these words in a log.
 ALARMS = ["panicked", "Traceback", "is in use", "has forked", "training stopped", "ignoring the checkpoint"]
@@ -16,6 +16,8 @@ ALARMS = ["panicked", "Traceback", "is in use", "has forked", "training stopped"
 SIGNS_OF_DAMAGE = ["far longer"]
 # The script's gradients are below 10, unless its weights are damaged.
 MAX_SECOND_MOMENT = 100
+# Within this many seconds of the last mishap, a new friend can join, and ten good rounds begin.
+RECOVERY = 120
 
 
 async def take_part(nodes: list[Node], times: int, occasion: str) -> None:
@@ -36,6 +38,29 @@ async def take_part(nodes: list[Node], times: int, occasion: str) -> None:
         await until(f"{node} takes part {occasion}", has_advanced, 1)
 
     await asyncio.gather(*map(takes_part, nodes))
+
+
+async def all_are_counted(session: Session, healed: float) -> None:
+    """Each member is counted in nine of ten consecutive rounds, which begin in time."""
+    if not session.kind.has_rounds:
+        return
+    first = last = await session.creator.field("height")
+    while True:
+        await asyncio.sleep(5)
+        if clock() < healed + RECOVERY:
+            last = await session.creator.field("height")
+        blocks = [block for block in await session.creator.ask("history") if block.get("height", 0) > first]
+        rounds = [(block["height"], slot) for block in blocks for slot in block["closed"] if slot["stream"] == 0]
+        members = [{one["member"] for one in slot["counted"]} for _, slot in rounds]
+        for start in (start for start in range(len(rounds) - 9) if rounds[start][0] <= last):
+            counts = [sum(node.key in keys for keys in members[start:][:10]) for node in session.trainers]
+            if min(counts) >= 9:
+                return tell(f"ten rounds from height {rounds[start][0]} on have counted the members {counts} times")
+        may_come = sum(height > last for height, _ in rounds) < 10 and clock() < healed + RECOVERY + TIMEOUT
+        counts = [sum(node.key in keys for keys in members) for node in session.trainers]
+        expect(
+            may_come, f"no ten of {len(rounds)} rounds have counted each member nine times; in all they have {counts}"
+        )
 
 
 async def paths_are_shown(session: Session) -> None:

@@ -46,6 +46,11 @@ class Kind:
         return "--stop-at" not in self.flags
 
     @property
+    def has_rounds(self) -> bool:
+        """Whether all members contribute to the same rounds."""
+        return "--method=fedcompass" not in self.flags
+
+    @property
     def is_private(self) -> bool:
         return "--private" in self.flags
 

@@ -137,6 +137,21 @@ async def address(session: Session, node: Node, mishap: Mishap) -> None:
     node.home.renumber()
 
 
+async def lan(session: Session, node: Node, mishap: Mishap) -> None:
+    node.home.renumber_lan()
+
+
+async def ipv6(session: Session, node: Node, mishap: Mishap) -> None:
+    node.home.renumber_ipv6()
+
+
+async def reboot(session: Session, node: Node, mishap: Mishap) -> None:
+    """The router restarts, and has lost its mappings too."""
+    await node.home.stop_forwarding()
+    await router(session, node, mishap)
+    await node.home.start_forwarding(node.machine.forwarding)
+
+
 async def lag(session: Session, node: Node, mishap: Mishap) -> None:
     wire = node.home.wire
     assert wire

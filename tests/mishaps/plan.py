@@ -1,5 +1,6 @@
 """What a seed draws. It fixes neither the keys nor the timing of threads."""
 
+import math
 import random
 from dataclasses import dataclass, replace
 
@@ -11,12 +12,16 @@ LAYOUTS = {
     "upnp": ("upnp", ["none", "upnp", "plain", "carrier"]),
     "replies": ("plain", ["plain"]),
     "relay": ("carrier", ["plain", "carrier"]),
+    "ipv6": ("ipv6", ["ipv6"]),
 }
+# How a router of the kind `upnp` opens ports. `gateway` has the last four.
+FORWARDINGS = ["usual", "pcp", "firewalled", "no-lease", "no-repeats", "idle-service", "idle-access-point"]
 # A node has one of these at a time.
 OF_A_PROCESS = ["kill", "kill", "stutter", "interrupt", "sleep", "pause", "offline", "cap", "read", "blackout"]
 OF_A_MEMBER = ["leave", "revoke"]
 # These overlap with a node's other mishaps.
 OF_THE_SURROUNDINGS = ["unplug", "outage", "disk", "disk", "address", "lag", "router", "relay"]
+OF_A_HOME = ["reboot", "reboot", "lan", "ipv6"]
 # These happen to the node that is the owner at that time.
 OF_THE_OWNER = ["rollback", "best", "rate", "typo", "period", "hold"]
 RESTARTS = {"kill", "stutter", "interrupt", "blackout", "leave"}
@@ -33,6 +38,7 @@ class Machine:
     is_follower: bool = False
     # Its process is never restarted, which would hide a leak.
     is_watched: bool = False
+    forwarding: str = "usual"
 
 
 @dataclass(frozen=True)
@@ -54,6 +60,12 @@ class Plan:
     creator_only_votes: bool = False
     somebody_misses_the_end: bool = False
     mishaps: tuple[Mishap, ...] = ()
+    # After all of those, the creator gets a new public `address`, or one in its `lan`.
+    creators_move: str | None = None
+
+    @property
+    def needs_replies(self) -> bool:
+        return self.layout in ("replies", "ipv6")
 
     @property
     def kind(self) -> Kind:
@@ -72,6 +84,12 @@ class Plan:
             case "address":
                 # Without a bootstrap node, one end of a connection must stay reachable where it was.
                 return self.layout == "relay" or (node > 0 and self.layout != "replies")
+            case "lan":
+                return machine.router != "none" and self.allows("address", node)
+            case "ipv6":
+                return machine.router == "ipv6"
+            case "reboot":
+                return machine.router == "upnp"
             case "lag":
                 return machine.delay > 0
             case "router":
@@ -85,6 +103,7 @@ class Plan:
 
     def __str__(self) -> str:
         traits = [name for name in ("creator_only_votes", "somebody_misses_the_end") if getattr(self, name)]
+        traits += [f"the creator moves by {self.creators_move}"] * bool(self.creators_move)
         lines = [f" n{number} {machine}" for number, machine in enumerate(self.machines)]
         lines += [f"{number:3} {mishap}" for number, mishap in enumerate(self.mishaps)]
         return "\n".join([", ".join([self.kind_name, self.layout, *traits]), *lines])
@@ -99,7 +118,7 @@ def draw_machines(draw: random.Random, kind: Kind, layout: str) -> list[Machine]
             router,
             delay=draw.choice([0.01, 0.04, 0.1]) * have_delays,
             step=round(draw.choice([0.8, 1, 1.2]) * kind.step, 2),
-            is_candidate=stand and router in ("none", "upnp"),
+            is_candidate=stand,
         )
         for router in [first, *draw.choices(others, k=count - 1)]
     ]
@@ -123,12 +142,33 @@ def draw_mishaps(draw: random.Random, plan: Plan, seconds: float, mean_gap: floa
     return mishaps
 
 
+def vary_homes(draw: random.Random, plan: Plan, seconds: float) -> Plan:
+    """Gives a plan unusual routers, and the mishaps of a week behind them."""
+
+    def vary(machine: Machine) -> Machine:
+        if machine.router == "upnp":
+            return replace(machine, forwarding=draw.choice(FORWARDINGS))
+        return replace(machine, router=draw.choice(["plain", "shifted"])) if machine.router == "plain" else machine
+
+    moves = {"public": ["address", None, None], "upnp": ["address", "lan", None]}.get(plan.layout, [None])
+    plan = replace(plan, machines=[*map(vary, plan.machines)], creators_move=draw.choice(moves))
+    possible = [(name, node) for name in OF_A_HOME for node in range(len(plan.machines)) if plan.allows(name, node)]
+    more = [
+        Mishap(round(draw.uniform(0, seconds), 1), name, node, min(draw.choice([2, 14, 25]), seconds / 2), 0)
+        for name, node in draw.sample(possible, min(len(possible), math.ceil(seconds / 20)))
+    ]
+    return replace(plan, mishaps=(*plan.mishaps, *more))
+
+
 def draw_plan(seed: int, seconds: float) -> Plan:
     """A plan whose mishaps begin within this time. Consecutive seeds go through all kinds."""
     draw, name = random.Random(seed), list(KINDS)[seed % len(KINDS)]
     kind = KINDS[name]
     # The Python package does not pass on the event that has a joiner's reply.
     layout = draw.choice(3 * ["public"] + 2 * ["upnp"] + ["relay"] + ["replies"] * (not kind.is_script))
+    homes = random.Random(f"homes {seed}")
+    if layout == "public" and not kind.is_script:
+        layout = homes.choice(["public", "public", "upnp", "ipv6"])
     plan = Plan(
         name,
         layout,
@@ -137,7 +177,8 @@ def draw_plan(seed: int, seconds: float) -> Plan:
         somebody_misses_the_end=draw.random() < 0.3 and kind.creator_stays,
     )
     late = [Mishap(0, "late", len(plan.machines) - 1, round(draw.uniform(0, seconds), 1), 0)] * (draw.random() < 0.5)
-    return replace(plan, mishaps=(*late, *draw_mishaps(draw, plan, seconds, mean_gap=4)))
+    plan = replace(plan, mishaps=(*late, *draw_mishaps(draw, plan, seconds, mean_gap=4)))
+    return vary_homes(homes, plan, seconds)
 
 
 def draw_hour(seed: int, seconds: float) -> Plan:

@@ -8,12 +8,14 @@ from pathlib import Path
 
 from . import checks, of_machines, of_owners, usage
 from .node import Object
-from .plan import OF_THE_SURROUNDINGS, Mishap, Plan
+from .plan import OF_A_HOME, OF_THE_SURROUNDINGS, Mishap, Plan
 from .session import Session
 from .waiting import Complaint, clock, expect, tell
 
 # This is longer than a node waits for absent members before it exits.
 ABSENCE_AT_THE_END = 45
+# The time in which a node notices that its connections are dead, and dials again.
+SEARCH = 25
 
 
 async def happen(session: Session, mishap: Mishap) -> None:
@@ -23,7 +25,7 @@ async def happen(session: Session, mishap: Mishap) -> None:
         lock = session.steering
     else:
         act = getattr(of_machines, mishap.name)
-        lock = node.surroundings if mishap.name in OF_THE_SURROUNDINGS else node.busy
+        lock = node.surroundings if mishap.name in OF_THE_SURROUNDINGS + OF_A_HOME else node.busy
     async with lock:
         tell(f"{mishap} begins")
         if lock is node.busy and mishap.name != "late":
@@ -48,6 +50,31 @@ async def recover(session: Session) -> None:
         session.creator.only_votes = False
     await session.settle()
     await checks.take_part(session.nodes, 2, "after the mishaps")
+
+
+async def move_creator(session: Session) -> None:
+    """The members that the creator has not found soon afterwards join again with a new invitation."""
+    creator, *members = session.nodes
+    tell(f"the creator moves by {session.plan.creators_move}")
+    (creator.home.renumber if session.plan.creators_move == "address" else creator.home.renumber_lan)()
+    await asyncio.sleep(SEARCH)
+    found = await creator.field("paths")
+    for node in (node for node in members if node.key not in found):
+        tell(f"{node} gets a new invitation")
+        await node.interrupt()
+        await session.invite(node)
+        await session.join(node)
+
+
+async def admit_friend(session: Session, healed: float) -> None:
+    """A new friend joins with a new invitation, takes part and leaves."""
+    friend = session.new_friend()
+    await session.invite(friend)
+    await session.join(friend)
+    expect(clock() < healed + checks.RECOVERY, f"a new friend has joined only after {clock() - healed:.0f} s")
+    await checks.take_part([friend], 1, "as a new friend")
+    await friend.ask("leave --yes")
+    await friend.expect_exit("leave")
 
 
 async def end(session: Session) -> None:
@@ -79,6 +106,10 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
     healed = clock()
     await recover(session)
     figures["seconds_to_recover"] = round(clock() - healed)
+    if session.plan.creators_move:
+        healed = clock()
+        await move_creator(session)
+    await asyncio.gather(admit_friend(session, healed), checks.all_are_counted(session, healed))
     await checks.paths_are_shown(session)
     await checks.validation_is_pooled(session)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from . import network
 from .kinds import REQUIRED_ROWS, write_data
 from .node import FULL_DISK, Node, Object, Refusal
-from .plan import Plan
+from .plan import Machine, Plan
 from .script import ScriptNode
 from .waiting import tell, until
 
@@ -39,22 +39,32 @@ class Session:
 
     async def create(self, seed: int) -> None:
         if self.plan.layout == "replies":
-            await network.serve("stun", f"{network.STUN} --listening-ip={network.SERVERS}", 3478)
+            await network.serve("stun", network.STUN, 3478)
         for node in self.nodes:
             node.key = (await node.ask("identity"))[0]["key"]
             if self.kind.requires_rows:
                 rules = f"keep-history = true\n[site]\nrequire-rows = {REQUIRED_ROWS}\n"
                 Path(node.name, "config.toml").write_text(rules)
             if node.machine.router == "upnp":
-                await node.home.start_upnp()
+                await node.home.start_forwarding(node.machine.forwarding)
         if self.plan.layout == "relay":
             await self.start_relay()
         await self.creator.start(f"new mishaps {await self._flags_of_new(seed)} {self._own_flags(self.creator)}")
-        for role in {self._role(node) for node in self.nodes[1:]}:
-            (answer,) = await self.creator.ask(f"invite --role={role}")
-            Path(f"{role}.invitation").write_text(answer["invitation"])
+        for node in {self._role(node): node for node in self.nodes[1:]}.values():
+            await self.invite(node)
         if not self.kind.is_script:
             self.untrained_loss = await self.loss(self.creator, "--height=0")
+
+    async def invite(self, node: Node) -> None:
+        """Replaces the invitation for the role of this node."""
+        (answer,) = await self.creator.ask(f"invite --role={self._role(node)}")
+        Path(f"{self._role(node)}.invitation").write_text(answer["invitation"])
+
+    def new_friend(self) -> Node:
+        """One more machine, behind the layout's worst router. It trains unless that takes its own data or a script."""
+        number, router = len(self.nodes), {"replies": "shifted", "ipv6": "ipv6"}.get(self.plan.layout, "carrier")
+        machine = Machine(router, 0, self.kind.step, is_follower=self.kind.is_private or self.kind.is_script)
+        return Node(number, machine, network.Home(number, router, 0, self.kind.bandwidth))
 
     async def _flags_of_new(self, seed: int) -> str:
         flags = f"--seed={seed} " + self.kind.flags.format(keys=",".join(node.key for node in self.nodes[:2]))
@@ -85,11 +95,11 @@ class Session:
         return " ".join(flag for flag, applies in flags.items() if applies)
 
     async def join(self, node: Node) -> None:
-        """Joins with the first invitation. The creator accepts a reply, if the layout needs one."""
+        """Joins with the latest invitation. The creator accepts a reply, if the layout needs one."""
         async with asyncio.TaskGroup() as group:
             joining = group.create_task(node.start(f"join {self._role(node)}.invitation {self._own_flags(node)}"))
             accepted = {event["reply"] for event in node.events("reply")}
-            while self.plan.layout == "replies" and not joining.done():
+            while self.plan.needs_replies and not joining.done():
                 for reply in {event["reply"] for event in node.events("reply")} - accepted:
                     async with self.creator.busy:
                         if await self.order(self.creator, f"accept {reply}"):
