@@ -113,7 +113,7 @@ class Callback:
                 )
             peer._warn("the data is not shuffled, so sites with the same data, and a restart, repeat the same batches")
         rows = peer._count_rows(run.loader, run.batches, run.samples) if peer._is_site else run.rows or 1
-        self._steps = peer._paced(rows, 0)
+        self._steps = peer._paced(rows)
         return peer
 
     def _wait(self) -> bool:

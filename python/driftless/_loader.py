@@ -7,14 +7,13 @@ from itertools import islice
 from typing import Any
 
 import torch
-from torch.utils.data import DataLoader, Dataset, DistributedSampler, RandomSampler, SequentialSampler
+from torch.utils.data import DataLoader, Dataset
 
 from driftless._errors import DriftlessError
 
 Indices = tuple[int, ...]
-_REMEDY = (
-    "the session shuffles the samples and sets the batch size. To weight samples, repeat their indices in a Subset, "
-    "or use your own loader with `steps` in a private session"
+REMEDY = (
+    "the session shuffles the samples and sets the batch size. Iterate over your own loader beside `peer.steps(loader)`"
 )
 
 
@@ -41,9 +40,6 @@ def reseed(sampler: Any, seed: int) -> bool:
 
 def options_of(loader: DataLoader[Any]) -> dict[str, Any]:
     """The keywords for a loader that makes the same kind of batches."""
-    sampler = sampler_of(loader)
-    if not isinstance(sampler, (DistributedSampler, RandomSampler, SequentialSampler)):
-        raise DriftlessError(f"a DataLoader with a {type(sampler).__name__} cannot be used: {_REMEDY}")
     names = ("num_workers", "collate_fn", "pin_memory", "worker_init_fn", "prefetch_factor", "multiprocessing_context")
     return {name: getattr(loader, name) for name in names}
 
@@ -102,7 +98,7 @@ class Loader:
 
     def __init__(self, dataset: Dataset[Any], options: dict[str, Any]) -> None:
         if refused := sorted({"batch_size", "sampler", "batch_sampler", "drop_last"} & options.keys()):
-            raise DriftlessError(f"leave out {refused[0]}: {_REMEDY}")
+            raise DriftlessError(f"leave out {refused[0]}: {REMEDY}")
         options = {option: value for option, value in options.items() if option != "shuffle"}
         self._sampler = _Sampler()
         self._loader = DataLoader(dataset, batch_sampler=self._sampler, **options)
@@ -110,6 +106,11 @@ class Loader:
             raise ValueError("in_order=False is not supported: each step must get the samples that it was assigned")
         self._batches: Iterator[Any] | None = None
         self.lookahead: int = self._loader.num_workers * (self._loader.prefetch_factor or 0)
+
+    def skip_seed(self) -> None:
+        """Advances the global generator as far as the first batch does, by the seed of the DataLoader's workers."""
+        if self._batches is None and self._loader.generator is None:
+            torch.empty((), dtype=torch.int64, device="cpu").random_()
 
     def load(self, wanted: Indices, following: Iterable[Indices]) -> Any:
         sampler = self._sampler

@@ -60,7 +60,7 @@ class Member:
         self._drift = Drift((), ())
         self._normalization = Normalization(torch.nn.Module(), (), group, Path())
         self._withheld: Withheld | None = None
-        self._last_loss = 0.0
+        self._last_loss, self.rate_factor = 0.0, 1.0
         self._skipped = 0
         self.unsent_steps = 0
         self._metrics: Metrics | None = None
@@ -209,8 +209,9 @@ class Member:
         warms_up = order["progress"][0] > 0 and not self.resumed
         self._scales += [RateScale(optimizer, warms_up) for optimizer in self._fresh]
         self._fresh = ()
+        self.rate_factor = order.get("rate_factor", 1.0)
         for scale in self._scales:
-            scale.factor = order.get("rate_factor", 1.0)
+            scale.factor = self.rate_factor
         rolled_back_at = max(order.get("rolled_back_at", 0), self.checkpoint.rolled_back_at)
         if order.get("afresh") or rolled_back_at > self.checkpoint.rolled_back_at:
             if self._parameters.local and rolled_back_at > self.checkpoint.rolled_back_at and self.group.rank == 0:

@@ -25,8 +25,10 @@ from driftless._member import Member
 from driftless._optimizers import Optimizers, adds_noise, rates_of, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags, warn_of_ignored
-from driftless._rates import Schedule
-from driftless._rows import dataset_rows, stated_rows, training_rows
+from driftless._randomness import Randomness, global_state
+from driftless._rates import PLATEAU_ADVICE, Schedule, has_plateau_scheduler
+from driftless._rows import dataset_rows, stated_length, stated_rows, training_rows
+from driftless._samplers import Sampling, own_class
 from driftless._simulation import entropy, simulated_peer
 from driftless._validation import Metrics, Report
 
@@ -68,6 +70,7 @@ def create(
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs, dataset)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
+    peer._is_creator = (simulated := simulated_peer()) is None or simulated.number == 0
     has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
     if pools_epochs and peer._is_site and not has_fixed_end and not simulated_peer():
         peer._first_length = Length(peer._member.description["stop_at"], options.get("period") is None)
@@ -134,6 +137,9 @@ class Peer:
         self._losses: list[torch.Tensor] = []
         self._schedules: list[Schedule] = []
         self._warned: set[str] = set()
+        # The creator's first run keeps the script's random numbers, so that a lone peer trains as one process would.
+        self._is_creator = False
+        self._randomness: Randomness | None = None
         # With Opacus, the session's steps when this site joined it.
         self._noisy_steps: int | None = None
         # Only the creator has this, and only if the end follows the sites' rows.
@@ -283,6 +289,11 @@ class Peer:
         return self._progress
 
     @property
+    def rate_factor(self) -> float:
+        """The session multiplies the learning rate by this during the current step. `param_groups` leaves it out."""
+        return self._member.rate_factor
+
+    @property
     def total_steps(self) -> int | None:
         """The steps of the whole session for a lone peer like this one, if the session has an end.
 
@@ -338,20 +349,28 @@ class Peer:
         rows, loader = self._length(dataset), Loader(dataset, loader_options)
         if self._is_closed and self._member.has_ended:
             self._warn("the first loop over `batches` has run through all epochs; `loader` gives one epoch at a time")
-        paced = self._paced(rows, loader.lookahead, distinct=dataset_rows(dataset) if self._is_site else None)
+        paced = self._paced(rows, loader, distinct=dataset_rows(dataset) if self._is_site else None)
         return (loader.load(wanted, self._following()) for wanted in paced)
 
     def loader(self, loader: DataLoader[Any]) -> Epochs:
         """Replaces a DataLoader, for a script that loops over epochs. Call `step` after each batch."""
-        rows = self._length(loader.dataset)
+        rows = self._length(loader.dataset, sampler_of(loader))
         if self._member.description and loader.batch_size not in (None, self.batch_size):
             raise DriftlessError(f"the loader's batch size is {loader.batch_size}, the session's {self.batch_size}")
-        own = Loader(loader.dataset, options_of(loader))
+        sampling, own = Sampling(loader, self._member.group.size), Loader(loader.dataset, options_of(loader))
         distinct = dataset_rows(loader.dataset) if self._is_site else None
+        if self._is_site and not sampling.is_plain:
+            rows = distinct = self._count_rows(loader)
+        if sampling.own_class is not None:
+            self._warn(
+                f"`loader` trains on the rows that {sampling.own_class.__name__} yields, but shuffles them. If their "
+                "order or their batches matter, iterate over your own loader beside `peer.steps(loader)`"
+            )
 
         def one_pass() -> Iterator[Any]:
-            for wanted in self._paced(rows, own.lookahead, is_one_epoch=True, distinct=distinct):
-                batch = own.load(wanted, self._following())
+            for wanted in self._paced(rows, own, is_one_epoch=True, distinct=distinct):
+                following = (sampling.rows(positions, self.epoch) for positions in self._following())
+                batch = own.load(sampling.rows(wanted, self.epoch), following)
                 if (device := getattr(loader, "device", None)) is not None:
                     from accelerate.utils import send_to_device
 
@@ -364,14 +383,15 @@ class Peer:
 
         return Epochs(loader.dataset, self.batch_size, batches, one_pass)
 
-    def _length(self, dataset: Dataset[Any]) -> int:
+    def _length(self, dataset: Dataset[Any], sampler: object = None) -> int:
+        """The samples of an epoch. A session with a shared dataset may have been created for the `sampler`'s."""
         if isinstance(dataset, (IterableDataset, DataLoader)) or not isinstance(dataset, Sized):
             raise DriftlessError(
                 "this needs a dataset with a length and indices, not a DataLoader or a stream. `loader` takes a "
-                "DataLoader, and in a private session `steps` works with a stream"
+                "DataLoader, and `steps` works with a stream"
             )
         shared = self._member.description.get("samples")
-        if shared not in (None, len(dataset)):
+        if shared not in (None, len(dataset)) and shared != stated_length(sampler):
             raise DriftlessError(
                 f"this dataset has {len(dataset)} samples, but the session's has {shared}. All peers need the same "
                 "dataset, unless the session is created with private=True"
@@ -380,7 +400,7 @@ class Peer:
             self._warn(
                 "if this dataset is a random_split, seed that alike on all peers, or they train on held-out rows"
             )
-        return len(dataset)
+        return int(shared or len(dataset))
 
     @property
     def _is_site(self) -> bool:
@@ -417,22 +437,32 @@ class Peer:
                 f"update from fewer than {required}; check its dataset, its sampler and any limit on its batches"
             )
 
-    def steps(self, dataset_size: int | DataLoader[Any]) -> Iterator[None]:
-        """Like `batches`, for a site that loads its own: yields once for each step that it should take.
+    def steps(self, dataset_size: int | DataLoader[Any] | None = None) -> Iterator[None]:
+        """Like `batches`, for a loop that draws its own: yields once for each step that it should take.
 
-        Pass the number of distinct rows that the loop trains on, or its DataLoader to have them counted.
+        Pass the loop's DataLoader, if it has one. A private site without one passes its number of distinct rows.
         """
-        if self._member.description.get("samples") is not None:
-            raise DriftlessError("in a session with a shared dataset, use `batches`, or create it with private=True")
-        is_reseeded = _opacus.is_used_by(self._optimizers) and self._reseed(dataset_size)
-        # PyTorch's own seeds are longer than those that people choose.
-        if torch.initial_seed() < 1 << 32 and not is_reseeded:
-            self._warn(
-                "peers with the same seed and data draw the same batches; if so, call torch.seed() before the loop"
-            )
-        if isinstance(dataset_size, DataLoader):
-            dataset_size = self._count_rows(dataset_size) if self._is_site else 1
-        return (None for _ in self._paced(dataset_size, 0))
+        # A sampler of the script's own may split the data with its seed.
+        shares_order = not self._is_site and own_class(sampler_of(dataset_size)) is None
+        is_reseeded = (shares_order or _opacus.is_used_by(self._optimizers)) and self._reseed(dataset_size)
+        if not self._is_site:
+            paced = self._paced(self._member.description.get("samples") or 1)
+            return (None for _ in paced) if is_reseeded else self._drawn_at_random(paced)
+        if dataset_size is None:
+            raise DriftlessError("in a private session, `steps` needs this site's DataLoader or its number of rows")
+        rows = self._count_rows(dataset_size) if isinstance(dataset_size, DataLoader) else dataset_size
+        return (None for _ in self._paced(rows))
+
+    def _drawn_at_random(self, paced: Iterator[Indices]) -> Iterator[None]:
+        """Warns if the first step on a shared dataset draws no random number."""
+        for _ in paced:
+            before = global_state() if self._taken == 0 else None
+            yield None
+            if before is not None and before == global_state():
+                self._warn(
+                    "this loop draws nothing from the global generators, so all peers may train on the same batches. "
+                    "Draw them with those of torch, numpy or random, whose seeds differ between peers, or use `batches`"
+                )
 
     def _reseed(self, loader: Any) -> bool:
         """Gives a script's own loader an order that no other run has. Returns False if it does not shuffle."""
@@ -445,6 +475,8 @@ class Peer:
             raise DriftlessError("call peer.step(loss) exactly once for each batch")
         self._check_own_weights()
         self._parameters.check_frozen()
+        if self._randomness is not None:
+            self._randomness.check_step()
         value = gathered(loss) if isinstance(loss, torch.Tensor) else torch.tensor(loss, device="cpu")
         if value.numel() != 1:
             raise DriftlessError(f"peer.step needs the batch's mean loss, not a tensor of shape {list(value.shape)}")
@@ -507,7 +539,7 @@ class Peer:
             raise DriftlessError("inside `with peer.validate()`, a script cannot train or validate again")
 
     def _paced(
-        self, rows: int, lookahead: int, is_one_epoch: bool = False, distinct: int | None = None
+        self, rows: int, loader: Loader | None = None, is_one_epoch: bool = False, distinct: int | None = None
     ) -> Iterator[Indices]:
         """Yields the indices of each step, out of `rows`, of which only some may be `distinct`."""
         if rows < 1:
@@ -517,7 +549,7 @@ class Peer:
         if not self._member.has_begun and self._version != self._parameters.version() and not self._is_closed:
             self._warn("weights that are loaded after create or join are replaced by the session's; load them before")
         # A loop that was interrupted may be run again, and repeats its last batch.
-        self._rows, self._is_in_step, epoch = rows, False, None
+        self._rows, self._is_in_step = rows, False
         distinct = distinct or rows
         if self._is_site:
             self._check_rows(distinct)
@@ -527,9 +559,19 @@ class Peer:
             is_secret = self._is_site and _opacus.is_used_by(self._optimizers)
             secret = self._member.group.lead(lambda: entropy().getrandbits(128)) if is_secret else 0
             self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
-            self._member.begin(distinct, lookahead)
+            self._member.begin(distinct, loader.lookahead if loader else 0)
             # From now on the first round waits for this site, so no other site's rows are counted meanwhile.
             self._fix_length()
+            if not self._member.has_ended and (self._member.resumed or not self._is_creator):
+                self._randomness = Randomness(self._member.group.lead(lambda: entropy().getrandbits(64)), self._warn)
+        if self._randomness and loader:
+            # The script's own generator then continues after the loop as the creator's does.
+            loader.skip_seed()
+        with self._randomness.own() if self._randomness else contextlib.nullcontext():
+            yield from self._ordered_steps(is_one_epoch)
+
+    def _ordered_steps(self, is_one_epoch: bool) -> Iterator[Indices]:
+        epoch = None
         while not self._is_closed:
             self._check_own_weights()
             if self._is_in_step:
@@ -591,12 +633,22 @@ class Peer:
         if not has_scheduler or self._schedules or self._is_progress_used or self._member.resumed:
             return
         if self._first_epoch and not 0.9 < self._epoch_samples(self._rows) / self._first_epoch < 1.1:
-            self._warn("the sites' rows have changed the session's steps; call peer.schedule(scheduler) to follow them")
+            problem = "the sites' rows have changed the session's steps; call peer.schedule(scheduler) to follow them"
         elif is_behind:
-            self._warn(
+            problem = (
                 "this peer takes only some of the session's steps, so a scheduler that counts them will not reach its "
                 "end; call peer.schedule(scheduler) before the loop, or compute the rate from peer.progress"
             )
+        else:
+            return
+        if self._has_scheduler:
+            self._warn(problem)
+        elif not self._has_plateau_scheduler:
+            self._warn(f"{problem}. A rule for plateaus needs no schedule; {PLATEAU_ADVICE}")
+
+    @cached_property
+    def _has_plateau_scheduler(self) -> bool:
+        return has_plateau_scheduler(self._optimizers)
 
     def _following(self) -> Iterator[Indices]:
         return itertools.chain((indices for _, indices in itertools.islice(self._steps, 1, None)), self._upcoming)

@@ -1,7 +1,9 @@
 """Learning rates that follow the session: its owner's factor, a fresh optimizer's warm-up, and a script's scheduler."""
 
 import copy
+import gc
 import warnings
+from collections.abc import Sequence
 from typing import Any
 
 import torch
@@ -13,13 +15,14 @@ from driftless._errors import DriftlessError
 WARM_UP_STEPS = 20
 # The progress is an estimate. If it falls by more than this, the session has a later end or was rolled back.
 _JITTER = 0.02
+PLATEAU_ADVICE = "step it yourself, with a loss that you measure inside `with peer.validate()`"
 
 
 class RateScale:
     """Scales the learning rate only while the optimizer takes a step, so that schedulers do not notice.
 
-    `factor` is set by the session's owner. A fresh optimizer in a running session also needs a warm-up, since
-    the schedule has none left.
+    `factor` follows the number of peers, and the session's owner can change it. A fresh optimizer in a running session
+    also needs a warm-up, since the schedule has none left.
     """
 
     def __init__(self, optimizer: torch.optim.Optimizer, warms_up: bool) -> None:
@@ -59,6 +62,12 @@ def _set_rate(group: dict[str, Any], rate: Any) -> None:
         group["lr"] = rate
 
 
+def has_plateau_scheduler(optimizers: Sequence[torch.optim.Optimizer]) -> bool:
+    """Unlike other schedulers, ReduceLROnPlateau leaves no mark on its optimizer, so this searches all objects."""
+    found = (one for one in gc.get_objects() if issubclass(type(one), ReduceLROnPlateau))
+    return any(one.optimizer.param_groups is own.param_groups for one in found for own in optimizers)
+
+
 class Schedule:
     """Steps a scheduler by the session's progress. Meanwhile the script's own calls of `step` do nothing."""
 
@@ -66,7 +75,7 @@ class Schedule:
         # Accelerate wraps it.
         self._scheduler = scheduler = getattr(scheduler, "scheduler", scheduler)
         if isinstance(scheduler, ReduceLROnPlateau):
-            raise DriftlessError("ReduceLROnPlateau follows a metric instead of the progress; step it yourself")
+            raise DriftlessError(f"ReduceLROnPlateau follows a metric instead of the progress; {PLATEAU_ADVICE}")
         steps = steps or getattr(scheduler, "total_steps", None) or getattr(scheduler, "T_max", None)
         if not steps:
             raise DriftlessError(f"say how often a whole run would step this {type(scheduler).__name__}, with steps=")

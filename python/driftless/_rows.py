@@ -52,7 +52,7 @@ def training_rows(loader: Any, batches: int | None, samples: int | None, gather:
         return _stream_rows(loader, batches, samples, gather)
     if min(stated := gather(stated_rows(loader, batches) or 0)) > _MAX_DRAWS:
         return stated_rows(loader, batches, len(stated))
-    length: int = max(gather(_length(loader.dataset) or _MAX_DRAWS))
+    length: int = max(gather(stated_length(loader.dataset) or _MAX_DRAWS))
     wanted = min(samples or _MAX_DRAWS, _MAX_DRAWS_PER_ROW * length)
     seen, drawn, idle = np.empty(0, np.int64), 0, 0
     with random_state_kept():
@@ -66,13 +66,13 @@ def training_rows(loader: Any, batches: int | None, samples: int | None, gather:
 
 def validation_rows(loader: Any, batches: int, gather: Gather = alone) -> int:
     """The rows in the first `batches` of one pass, or 0 if that is unknown."""
-    length = _length(getattr(loader, "dataset", None)) or 0
+    length = stated_length(getattr(loader, "dataset", None)) or 0
     if not all(gather(length)):
         return 0
     if isinstance(loader.dataset, IterableDataset):
         size = _batch_size(loader) or 1
         # If it has ended before its stated length, its last batch may have had a single row.
-        own = batches * size if batches >= (_length(loader) or 0) else max(0, (batches - 1) * size + 1)
+        own = batches * size if batches >= (stated_length(loader) or 0) else max(0, (batches - 1) * size + 1)
         return min(length, int(sum(gather(own))))
     # A sampler with replacement draws another number of rows each time, so the lowest of many passes counts.
     counts, drawn = [], 0
@@ -86,13 +86,16 @@ def validation_rows(loader: Any, batches: int, gather: Gather = alone) -> int:
 
 def stated_rows(loader: Any, batches: int | None, ranks: int = 1) -> int | None:
     """The most rows in one pass, according to the lengths that the loader and its parts state."""
-    bounds = [_length(loader.dataset)]
+    bounds = [stated_length(loader.dataset)]
     if size := _batch_size(loader):
-        bounds += [ranks * size * (batches or _length(loader) or 0), ranks * (_length(_layers(loader)[-1]) or 0)]
+        bounds += [
+            ranks * size * (batches or stated_length(loader) or 0),
+            ranks * (stated_length(_layers(loader)[-1]) or 0),
+        ]
     return min(filter(None, bounds), default=None)
 
 
-def _length(sized: Any) -> int | None:
+def stated_length(sized: Any) -> int | None:
     try:
         return len(sized)
     except (TypeError, NotImplementedError):
@@ -126,7 +129,7 @@ def _passes(loader: Any, batches: int | None, endless_draws: int, gather: Gather
 def _own_passes(loader: Any, batches: int | None, endless_draws: int) -> Iterator[Rows]:
     try:
         sampler = copy_of(_layers(loader)[1], loader.dataset)
-        draws = _MAX_DRAWS if _length(sampler) else min(endless_draws, _MAX_DRAWS)
+        draws = _MAX_DRAWS if stated_length(sampler) else min(endless_draws, _MAX_DRAWS)
         for epoch in itertools.count(1):
             indices = itertools.chain.from_iterable(map(_indices, itertools.islice(sampler, batches)))
             yield _origins(loader.dataset, np.fromiter(itertools.islice(indices, draws), np.int64), {})
@@ -149,7 +152,7 @@ def _indices(batch: Any) -> Iterator[int]:
 
 def _origins(dataset: Any, indices: Rows, sources: dict[int, int]) -> Rows:
     """Follows indices through views of other datasets, so that a row has one number however it is reached."""
-    indices = np.where(indices < 0, indices + (_length(dataset) or 0), indices)
+    indices = np.where(indices < 0, indices + (stated_length(dataset) or 0), indices)
     if isinstance(dataset, Subset) and len(dataset) == len(dataset.indices):
         inner = _indices([dataset.indices[at] for at in indices.tolist()])
         return _origins(dataset.dataset, np.fromiter(inner, np.int64), sources)

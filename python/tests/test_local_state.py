@@ -121,11 +121,9 @@ def test_running_statistics_recover_from_an_overflow(folders):
     assert peer.is_complete and model[0].running_var.isfinite().all()
 
 
-def test_a_fixed_seed_and_an_own_batch_size_get_their_remedies(folders, caplog):
+def test_steps_without_rows_and_an_own_batch_size_get_their_remedies(folders):
     with create(folders[0], *linear(), private=True) as peer:
-        for seed, warnings in ((1 << 60, 0), (1337, 1)):
-            torch.manual_seed(seed)
-            peer.steps(512)
-            assert caplog.text.count("torch.seed()") == warnings
+        with pytest.raises(driftless.DriftlessError, match="DataLoader or its number of rows"):
+            peer.steps()
         with pytest.raises(driftless.DriftlessError, match="add up the parts' gradients"):
             driftless.join(peer.invitation, *linear(), batch_size=4, dir=folders[1])

@@ -8,7 +8,7 @@ from helpers import command, create, in_background, linear, regression, take_ste
 from safetensors.torch import load_file
 from torch import nn
 from torch.optim.lr_scheduler import CosineAnnealingLR, OneCycleLR
-from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
+from torch.utils.data import DataLoader, TensorDataset
 
 import driftless
 from driftless import DriftlessError
@@ -148,12 +148,10 @@ def test_the_cells_of_a_notebook_can_be_run_again(folders):
     assert seen[:8] == interrupted[2].tolist() and sorted(seen) == list(range(512))
 
 
-def test_several_optimizers_train_and_a_sampler_is_refused_with_its_remedy(folders):
+def test_several_optimizers_train(folders):
     model, _ = linear()
     optimizers = [torch.optim.SGD([one], 0.05) for one in model.parameters()]
     with create(folders[0], model, optimizers, epochs=2) as peer:
-        with pytest.raises(DriftlessError, match="repeat their indices"):
-            peer.loader(DataLoader(regression(), 8, sampler=WeightedRandomSampler([1] * 512, 512)))
         for x, y, _ in peer.batches(regression(), shuffle=True):
             model.zero_grad()
             (loss := nn.functional.mse_loss(model(x).flatten(), y)).backward()
