@@ -18,6 +18,9 @@ const PERIOD: u32 = 100;
 /// The share of a session over which the steps of scripts that share a dataset grow with their number. A model tolerates longer
 /// steps only after its own warm-up.
 const WARMUP: f32 = 0.4;
+/// Meanwhile their learning rate grows from the script's own to at most this multiple. Starting lower wastes a schedule that only
+/// falls, and doubling it destabilizes a flat one (`python/benchmarks/styles`).
+const MAX_RETUNING: f32 = 1.4;
 /// The outer learning rate and momentum of Streaming DiLoCo.
 const OUTER: (f32, f32) = (1.0, 0.0);
 /// There is one fragment for this many parameters, ...
@@ -64,7 +67,17 @@ pub fn for_crowd(usual: &Method, peers: u32) -> Method {
 /// known, so its first leases last for at least this `period`.
 pub(crate) fn set_training(manifest: &mut Manifest, period: u32) {
     manifest.method.set_period(manifest.method.period().max(period));
-    extend(manifest, |extensions| (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(WARMUP)));
+    extend(manifest, |extensions| {
+        (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(WARMUP));
+        // A recipe's schedule is known to warm up and to fall.
+        extensions.max_retuning = extensions.recipe.is_none().then_some(MAX_RETUNING);
+    });
+}
+
+/// Leaves a script's learning rate as it is, however many peers train.
+#[doc(hidden)]
+pub fn keep_rates(manifest: &mut Manifest) {
+    extend(manifest, |extensions| extensions.max_retuning = extensions.tuned_for.map(|_| 1.0));
 }
 
 /// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.

@@ -11,6 +11,7 @@ pub mod export;
 pub mod external;
 #[doc(hidden)]
 pub mod named;
+mod named_method;
 mod one_byte;
 pub mod parameters;
 pub mod presets;
@@ -25,3 +26,5 @@ pub mod tables;
 pub mod tuning;
 
 pub use error::TermsError;
+#[doc(hidden)]
+pub use named_method::NamedMethod;

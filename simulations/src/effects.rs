@@ -131,6 +131,11 @@ impl World {
                     self.look_ahead(peer);
                     self.peers[peer].trained = self.peers[peer].trained + duration;
                 }
+                if let Work::ScaleRates(factor) = work
+                    && self.peers.iter().position(|peer| peer.setup.options.contribute) == Some(peer)
+                {
+                    self.rate_factors.push((self.now, factor));
+                }
                 let done = self.now + duration + self.exchange_work(&work);
                 self.schedule(done, Scheduled::Work { peer, life, work });
             }
@@ -192,6 +197,7 @@ impl World {
         seen.map_err(|broken| self.violation(peer, broken))?;
         if let (Record::Block(certified), Some(decided)) = (&record, decision) {
             self.keep_for_rollback(certified);
+            self.advance_outer_step(&certified.block);
             let tokens = self.certified().control.counted_tokens;
             self.checkers.progress.decided(self.now, self.spare_seats());
             self.decided.push(Decided { tokens, ..decided });

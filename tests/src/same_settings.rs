@@ -272,3 +272,27 @@ fn rounds_are_set_by_time_unless_the_data_is_private_or_their_steps_are_given() 
     assert!(!created(&folder, "--open").0.features().full_weights);
     assert_eq!(created(&folder, "--min-members 3").0.required_members(), 3);
 }
+
+#[test]
+fn the_baselines_have_names_for_every_model_and_an_edited_manifest_keeps_its_steps() {
+    let folder = inputs();
+    for task in
+        ["--data a.txt", "--data a.txt --peers 64", "--data a.csv --private", "--data a.txt --from model"]
+    {
+        for (name, period, eta, mu) in [("diloco --period 20", 20, 0.7, 0.9), ("synchronous", 1, 1.0, 0.0)] {
+            let (manifest, _) = printed(&folder, &format!("{task} --force --method {name}"));
+            let expected = json!({
+                "fragments": 1, "period": period, "tau": 0, "alpha": 0.0, "eta": eta, "mu": mu, "codec": "f32", "max_overrun": "strict",
+            });
+            let found: Value = serde_json::to_string(&manifest.method).unwrap().parse().unwrap();
+            assert_eq!(found["streaming-diloco"], expected, "{task} {name}");
+            assert!(manifest.combine.encoding().is_none() && !manifest.extensions().keeps_steps);
+        }
+    }
+    assert!(
+        run(&folder, "new x --data a.txt --method synchronous --period 2").stderr.contains("leave it out")
+    );
+    let text = created(&folder, "--method diloco").0.to_toml().unwrap();
+    std::fs::write(folder.path().join("edited.toml"), text.replace("\"strict\"", "\"slot\"")).unwrap();
+    assert!(created(&folder, "--manifest edited.toml").0.extensions().keeps_steps);
+}

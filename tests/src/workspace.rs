@@ -291,3 +291,12 @@ fn a_module_of_the_node_or_its_runtime_uses_only_those_below_it() {
         }
     }
 }
+
+#[test]
+fn no_real_node_can_replace_the_outer_step() {
+    for member in ["node", "runtime", "script", "presets"] {
+        for (file, code) in code_in(member, ".") {
+            assert!(!code.contains("replace_outer_step"), "{member}: {file}");
+        }
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use driftless_presets::NamedMethod;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_presets::settings::{ExpectedPeers, Requested, Start};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
@@ -50,6 +51,8 @@ pub(crate) struct Request {
     /// Whether peers may join without an invitation.
     pub is_open: bool,
     pub sites: Sites,
+    /// The method as it was named. The `overrides` have its preset.
+    pub named: Option<NamedMethod>,
     /// The hyperparameters that were given. Its `budget_tokens` is the given length of the schedule, or else `stop_at`.
     pub overrides: Overrides,
     pub pacing: Option<Pacing>,
@@ -124,6 +127,7 @@ impl Request {
             seats: None,
             is_open: false,
             sites: Sites::default(),
+            named: None,
             overrides: Overrides::default(),
             pacing: None,
             stop_at: None,
@@ -256,7 +260,8 @@ impl Request {
     }
 
     /// The configuration that applies to every kind of session.
-    pub(super) fn config(&self, preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
+    pub(super) fn config(&self, mut preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
+        self.named.into_iter().for_each(|name| name.set_outer_step(&mut preset.method));
         let committee = match self.voters.clone().unwrap_or_default() {
             // An election is only the default, and a coordinator must be the sole voter.
             Voters::Elected if preset.method.is_asynchronous() => Voters::Sole.committee(creator)?,

@@ -7,7 +7,7 @@ use driftless_protocol::method::codec::Codec;
 use crate::crowd::takes_mean;
 
 /// Removes the extensions that cannot apply with the manifest's rules, method, aggregation and committee, and sets
-/// `wide_statistics` where it applies.
+/// `wide_statistics` and `keeps_steps` where they apply.
 pub fn derive_extensions(manifest: &mut Manifest) {
     let (features, mut extensions) = (manifest.features(), manifest.extensions());
     let is_elected = matches!(manifest.committee, Committee::Elected { .. });
@@ -26,6 +26,7 @@ pub fn derive_extensions(manifest: &mut Manifest) {
     extensions.fast_voters &= features.extensions && manifest.may_have_fast_voters();
     extensions.fast_rounds.take_if(|_| !extensions.fast_voters);
     manifest.set_extensions(extensions);
+    manifest.keep_steps();
 }
 
 pub(crate) fn extend(manifest: &mut Manifest, change: impl FnOnce(&mut Extensions)) {

@@ -2,6 +2,7 @@
 //! the layout and the genesis state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::block::Slot;
 use super::cache::Cache;
@@ -9,6 +10,7 @@ use super::coordination::Coordination;
 use super::link_budget::LinkBudget;
 use super::manifest::{Admission, DataFile, Features, Held, Manifest, ManifestError, Pacing};
 use super::membership::{ControlPage, LeaseRules};
+use super::own_step::OwnOuterStep;
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Span;
@@ -34,6 +36,7 @@ pub struct Charter {
     pub features: Features,
     pub(crate) link_budget: Option<LinkBudget>,
     pub(crate) cache: Cache,
+    pub(crate) own_outer_step: Option<Arc<dyn OwnOuterStep>>,
 }
 
 impl Charter {
@@ -44,7 +47,14 @@ impl Charter {
         let lengths: Vec<usize> = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
         let (session, features) = (manifest.id(), manifest.features());
         let link_budget = LinkBudget::new(&manifest, &lengths);
-        Ok(Charter { session, manifest, layout, lengths, features, link_budget, cache: Cache::default() })
+        let (cache, own_outer_step) = (Cache::default(), None);
+        Ok(Charter { session, manifest, layout, lengths, features, link_budget, cache, own_outer_step })
+    }
+
+    /// Replaces the outer step. Only the simulator may call this, since all peers of a session must share the `step`.
+    #[doc(hidden)]
+    pub fn replace_outer_step(&mut self, step: Arc<dyn OwnOuterStep>) {
+        self.own_outer_step = Some(step);
     }
 
     /// Paces the session for fragments with these numbers of values. The simulator's cost model trains a small stand-in for them.

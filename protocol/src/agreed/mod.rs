@@ -20,6 +20,8 @@ pub mod limits;
 pub(crate) mod link_budget;
 pub mod manifest;
 pub mod membership;
+#[doc(hidden)]
+pub mod own_step;
 mod plan;
 mod settings;
 pub mod state;

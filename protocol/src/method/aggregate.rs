@@ -171,7 +171,7 @@ fn set_length(direction: &mut [f32], length: f32) {
 }
 
 /// Also checks the payloads.
-pub(super) fn norms(
+pub(crate) fn norms(
     threads: Threads,
     codec: Codec,
     contributions: &[Contribution],

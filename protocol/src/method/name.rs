@@ -130,7 +130,7 @@ mod tests {
         for name in MethodName::ALL {
             assert_eq!(name.to_string().parse(), Ok(name));
         }
-        let error = "diloco".parse::<MethodName>().unwrap_err().to_string();
+        let error = "gossip".parse::<MethodName>().unwrap_err().to_string();
         assert!(
             error.ends_with(
                 "use one of streaming-diloco, sparse-loco, muloco, co2, ef21, spsa, fzoo, fedcompass, fedavg, tern-loco, \

@@ -111,6 +111,11 @@ impl StreamingDiLoCo {
         }
     }
 
+    /// Whether steps are taken between a contribution and its merge, which keeps less of them than the paper's half.
+    pub(crate) fn overwrites_steps(&self) -> bool {
+        self.alpha < 0.5 && (self.tau > 0 || self.overrun_steps() > 0)
+    }
+
     /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;

@@ -139,6 +139,7 @@ impl Session {
         };
         let mut cx = Context::new(now, charter, signer, options, state, head);
         cx.reset = recovered.reset.take();
+        cx.charter.manifest.overwriting_warning().into_iter().for_each(|warning| cx.warn(warning));
         let mut session = Session {
             contribute: Contribute::new(&cx),
             collect: Collect::new(&cx),

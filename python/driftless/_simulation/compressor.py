@@ -1,42 +1,31 @@
 """Calls a researcher's compressor for the updates of all simulated peers."""
 
-import inspect
 import json
 import math
 import numbers
-import runpy
 from typing import Any
 
 import torch
 
-from driftless._simulation import connect, job
+from driftless._simulation import connect, function
 
 # More bytes for each value are taken for a mistake.
 _MAX_BYTES = 32
 
 
 def serve() -> None:
-    file, name, options = job()["file"], job()["function"], job()["options"]
-    function = runpy.run_path(file).get(name)
-    if not callable(function):
-        raise SystemExit(f"{file} has no function {name}")
-    wanted = inspect.signature(function).parameters
+    compress = function.load()
     with connect("compress") as connection, connection.makefile("rb") as requests:
-        for line in requests:
-            known = json.loads(line)
-            update = torch.empty(sum(map(math.prod, known["shapes"])), dtype=torch.float32, device="cpu")
-            requests.readinto(update.numpy().data.cast("B"))
-            result = function(update, **{key: known[key] for key in known if key in wanted}, **options)
-            decoded, length = _checked(result, len(update))
+        for known in map(json.loads, requests):
+            (update,) = function.read(requests, 1, known["shapes"])
+            decoded, length = _checked(compress(update, **known), len(update))
             connection.sendall(length.to_bytes(8, "little") + decoded.numpy().tobytes())
 
 
 def _checked(result: Any, values: int) -> tuple[torch.Tensor, int]:
     if not isinstance(result, tuple) or len(result) != 2:
         raise SystemExit("a compressor must return a pair: the values that a receiver decodes, and their bytes")
-    decoded, length = torch.as_tensor(result[0]).detach().to_dense().to("cpu", torch.float32), result[1]
-    if decoded.shape != (values,):
-        raise SystemExit(f"the decoded update must have the shape [{values}], not {list(decoded.shape)}")
+    decoded, length = function.flat(result[0], values, "the decoded update"), result[1]
     if not decoded.isfinite().all():
         raise SystemExit("the decoded update has values that are not finite; an update may be all zeros")
     if isinstance(length, (bytes, bytearray)):

@@ -28,11 +28,13 @@ from unittest import mock
 import numpy as np
 import torch
 
-from driftless._simulation import VARIABLE, compressor, entropy, job
+from driftless._simulation import VARIABLE, compressor, entropy, job, outer_step
 
 VERSION = 1
 # How long a hung process gets to print its stack.
 _TRACE_SECONDS = 10
+# The roles that serve a function instead of running a script.
+_FUNCTIONS = {"compressor": compressor.serve, "outer step": outer_step.serve}
 
 
 def _import_for_optimizers() -> None:
@@ -51,7 +53,7 @@ class _Child:
         os.environ[VARIABLE] = json.dumps(task)
         with open(task["log"], "ab") as log, open(os.devnull, "rb") as nothing:
             if may_fork and sys.platform == "linux":
-                if task["role"] != "compressor":
+                if task["role"] not in _FUNCTIONS:
                     _import_for_optimizers()
                 # The garbage collector would otherwise copy all pages.
                 gc.freeze()
@@ -156,8 +158,8 @@ def _run_job() -> None:
     sys.path[:] = [str(Path(task["file"]).resolve().parent), *sys.path[sys.path[0] == os.getcwd() :]]
     sys.argv = [task["file"], *task.get("arguments", [])]
     os.chdir(task["directory"])
-    if task["role"] == "compressor":
-        compressor.serve()
+    if task["role"] in _FUNCTIONS:
+        _FUNCTIONS[task["role"]]()
     else:
         runpy.run_path(task["file"], run_name="__main__")
 

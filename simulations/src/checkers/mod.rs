@@ -34,6 +34,7 @@ use std::sync::Arc;
 use driftless_protocol::agreed::block::{CertifiedBlock, Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::Aggregation;
 use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
@@ -196,6 +197,11 @@ impl Checkers {
     #[must_use]
     pub fn certified(&self) -> &State {
         self.fold.state()
+    }
+
+    /// The contributions that the last certified block aggregated.
+    pub(crate) fn aggregations(&self) -> &[Aggregation] {
+        self.fold.aggregations()
     }
 
     /// A peer's user copies its folder.

@@ -18,7 +18,7 @@ enum End {
     Duration,
     Limit,
     Violation,
-    /// A script or a compressor failed.
+    /// A script, a compressor or an outer step failed.
     OwnCode,
     /// The voters left, or finished the session before it reached its tokens.
     Stopped,
@@ -89,6 +89,11 @@ fn unfinished(world: &World, timing: &Timing, end: End) -> Option<String> {
     })
 }
 
+/// To three decimals.
+fn rounded(factor: f32) -> f64 {
+    (f64::from(factor) * 1e3).round() / 1e3
+}
+
 /// The result of a run, as JSON.
 fn summary(world: &World, timing: &Timing, end: End, curve: &[Validation], error: Option<&str>) -> Value {
     let control = &world.certified().control;
@@ -120,6 +125,7 @@ fn summary(world: &World, timing: &Timing, end: End, curve: &[Validation], error
         "loss_source": world.loss_source(), "validation": curve,
         "validation_loss": last.and_then(|last| last.loss),
         "validation_accuracy": last.and_then(|last| last.accuracy),
+        "rate_factor": world.rate_factors.last().map(|(_, factor)| rounded(*factor)),
         "warning": warning,
         "target_loss": timing.target,
         "seconds_to_target": reached.map(|point| point.seconds),

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::CommandError;
 use super::living::simulate;
 use crate::faults;
-use crate::report::{ModelOutput, Run, folder};
+use crate::report::{ModelOutput, Run, counted_unit, folder};
 use crate::scenario::{Plan, Scenario, ScenarioError, Timing};
 use crate::setup::Setup;
 use crate::world::{LossSource, World};
@@ -253,15 +253,17 @@ fn progress(world: &World, timing: &Timing, begun: Instant) -> String {
     let now = world.now().0 as f64 / 1e6;
     let left = if share > 0.0 { format!(", {left:.0} s left") } else { String::new() };
     let goal = stop_at.map_or(String::new(), |tokens| format!(" of {tokens}"));
-    format!("{counted}{goal} tokens after {now:.0} virtual seconds{left}")
+    let unit = counted_unit(&world.charter().manifest);
+    format!("{counted}{goal} {unit} after {now:.0} virtual seconds{left}")
 }
 
 fn print_summary(as_json: bool, world: &World, summary: &Value) {
     if as_json {
         return say!("{summary}");
     }
+    let unit = counted_unit(&world.charter().manifest);
     say!(
-        "seed {}: height {}, {} tokens in {:.3} virtual seconds",
+        "seed {}: height {}, {} {unit} in {:.3} virtual seconds",
         summary["seed"],
         summary["heights"],
         summary["tokens"],
@@ -282,6 +284,10 @@ fn print_summary(as_json: bool, world: &World, summary: &Value) {
             100.0 * share
         );
     }
+    let factors = || world.rate_factors.iter().map(|(_, factor)| *factor);
+    if let Some((least, most)) = factors().reduce(f32::min).zip(factors().reduce(f32::max)) {
+        say!("the session multiplied the learning rate by factors from {least:.2} to {most:.2}");
+    }
     let kind = match world.loss_source() {
         LossSource::Measured => "",
         LossSource::StandIn => " (of the stand-in model)",
@@ -289,7 +295,7 @@ fn print_summary(as_json: bool, world: &World, summary: &Value) {
     };
     match (summary["target_loss"].as_f64(), summary["seconds_to_target"].as_f64()) {
         (Some(target), Some(seconds)) => say!(
-            "the target loss of {target}{kind} was reached after {seconds:.0} virtual seconds, {} tokens and \
+            "the target loss of {target}{kind} was reached after {seconds:.0} virtual seconds, {} {unit} and \
              {} bytes",
             summary["tokens_to_target"],
             summary["bytes_to_target"]

@@ -12,7 +12,7 @@ use driftless_protocol::model::layout::LayoutError;
 use tempfile::TempDir;
 
 use super::shared_data::SharedData;
-use crate::own_code::{Compressor, Script};
+use crate::own_code::{Compressor, Function, Script};
 
 /// Where the samples come from.
 #[derive(Debug)]
@@ -99,6 +99,7 @@ pub struct PeerTask {
     /// The script that trains in the place of the built-in engine, and reads its own data.
     pub(crate) script: Option<Arc<Script>>,
     pub(crate) compressor: Option<Arc<Compressor>>,
+    pub(crate) outer_step: Option<Arc<Function>>,
 }
 
 impl PartialEq for PeerTask {

@@ -1,11 +1,11 @@
-//! Connects scripts and compressors to the events of a simulation.
+//! Connects scripts, compressors and outer steps to the events of a simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use driftless_protocol::agreed::block::{Change, Height};
+use driftless_protocol::agreed::block::{Block, Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Work, WorkDone, Worker};
 use driftless_protocol::session::event::Input;
@@ -15,6 +15,7 @@ use driftless_script::{Batches, ScriptEngine};
 use tempfile::TempDir;
 
 use super::compressor::Compression;
+use super::outer_step::OuterStep;
 use super::pool::Pool;
 use super::{AnyWorker, Compressor, Running, Script};
 use crate::checkers::Promise;
@@ -30,6 +31,7 @@ pub(crate) struct OwnCode {
     /// The script, and the folder of the peers' folders.
     script: Option<(Arc<Script>, TempDir)>,
     compression: Option<(Arc<Compressor>, Compression)>,
+    outer_step: Option<Arc<OuterStep>>,
     /// Peers with a shared dataset have a pool each, and sites have one together.
     pools: Vec<Pool>,
     /// The reports on each state that was judged.
@@ -41,7 +43,7 @@ pub(crate) struct OwnCode {
 }
 
 impl OwnCode {
-    /// Also paces the session for compressed updates.
+    /// Also paces the session for compressed updates, and replaces its outer step.
     pub(crate) fn new(setup: &Setup, charter: &mut Charter) -> Result<OwnCode, String> {
         let (mut own, engine) = (OwnCode::default(), setup.peers.first().map(|peer| &peer.engine));
         if let Some(script) = engine.and_then(|engine| engine.script()) {
@@ -52,6 +54,9 @@ impl OwnCode {
         if let Some(compressor) = engine.and_then(|engine| engine.compressor()) {
             charter.pace_for(&compressor.paced_lengths);
             own.compression = Some((compressor.clone(), compressor.start()?));
+        }
+        if let Some(function) = engine.and_then(|engine| engine.outer_step()) {
+            charter.replace_outer_step(own.outer_step.insert(Arc::new(OuterStep::start(function)?)).clone());
         }
         Ok(own)
     }
@@ -81,6 +86,17 @@ impl World {
     fn own_code_failed(&mut self, peer: usize, failure: String) -> Violation {
         self.own.failure = Some(failure.clone());
         self.violation(peer, Promise::Driver.broken(failure))
+    }
+
+    /// Ends the run if the outer step has failed, while this peer computed a state.
+    pub(crate) fn check_outer_step(&mut self, peer: usize) -> Result<(), Violation> {
+        let failure = self.own.outer_step.as_ref().and_then(|step| step.failure());
+        failure.map_or(Ok(()), |failure| Err(self.own_code_failed(peer, failure)))
+    }
+
+    /// Tells the outer step of the block that the checkers have just seen first.
+    pub(crate) fn advance_outer_step(&self, block: &Block) {
+        self.own.outer_step.iter().for_each(|step| step.certified(block, self.checkers.aggregations()));
     }
 
     /// Starts the script of a peer that has been switched on.

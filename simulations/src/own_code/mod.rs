@@ -1,4 +1,4 @@
-//! Runs a researcher's own Python code in a simulation: a training script as every peer, and a compressor.
+//! Runs a researcher's own Python code in a simulation: a training script as every peer, a compressor and an outer step.
 //!
 //! Virtual time stands still while that code runs, so the machine's speed changes no result. `python/driftless/_simulation/` is the
 //! other side.
@@ -9,13 +9,17 @@
 //! | `script` | gets the session that a script creates |
 //! | `running` | stands in for the node of one peer's script |
 //! | `pool` | pools the scripts' metrics |
+//! | `function` | calls a function of a fragment's values |
+//! | `outer_step` | lets a function move the shared parameters |
 //! | `compressor` | passes updates through a function, with error feedback |
 //! | `events` | connects these to the simulation's events |
 //! | `results` | ends the scripts, and gives their metrics, model and output |
 
 mod compressor;
 mod events;
+mod function;
 mod launcher;
+mod outer_step;
 mod pool;
 mod process;
 mod results;
@@ -29,6 +33,7 @@ use driftless_script::ScriptEngine;
 
 pub(crate) use compressor::Compressor;
 pub(crate) use events::OwnCode;
+pub(crate) use function::Function;
 pub(crate) use launcher::Launcher;
 pub(crate) use process::Program;
 pub(crate) use running::Running;
@@ -65,5 +70,9 @@ impl EngineKind {
 
     fn compressor(&self) -> Option<&Arc<Compressor>> {
         if let EngineKind::CpuWith(part) = self { part.compressor.as_ref() } else { None }
+    }
+
+    fn outer_step(&self) -> Option<&Arc<Function>> {
+        if let EngineKind::CpuWith(part) = self { part.outer_step.as_ref() } else { None }
     }
 }

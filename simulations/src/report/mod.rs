@@ -28,6 +28,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use driftless_output::{Inputs, OutputFile, without_formula};
+use driftless_protocol::agreed::manifest::Manifest;
 use serde_json::Value;
 
 use crate::scenario::Plan;
@@ -130,6 +131,11 @@ impl Run<'_> {
         }
         text
     }
+}
+
+/// What a session counts, in the plural. The fields and columns of the results are called `tokens` in any case.
+pub(crate) fn counted_unit(manifest: &Manifest) -> &'static str {
+    if manifest.model.is_of_texts() { "tokens" } else { "samples" }
 }
 
 /// Replaces the file at `path`, unless it is one of `inputs`.

@@ -16,7 +16,8 @@ pub(crate) fn nothing_counted(world: &World) -> Option<String> {
         .or_else(|| no_quorum(world))
         .or_else(|| undelivered(world))
         .unwrap_or_else(|| unfinished(world));
-    Some(format!("no tokens were counted in {}, because {reason}", seconds(world.now().0)))
+    let unit = super::counted_unit(&world.charter().manifest);
+    Some(format!("no {unit} were counted in {}, because {reason}", seconds(world.now().0)))
 }
 
 fn seconds(microseconds: u64) -> String {

@@ -76,8 +76,12 @@ pub(super) fn charts(world: &World, summary: &Value) -> Vec<Chart> {
     let chart = |name, title, x, y, lines| Chart { name, title, x, y, kind: Kind::Lines(lines) };
     let heights = world.decided().iter().zip(1u32..);
     let heights = heights.map(|(decided, height)| (decided.at.0 as f64 / 1e6, f64::from(height))).collect();
-    vec![
-        chart("loss-tokens", by_tokens, "counted tokens", unit, against(|p| p.tokens, "tokens", 1.0)),
+    let (by_tokens, counted_work) = match super::counted_unit(&world.charter().manifest) {
+        "samples" => ("Loss against samples", "counted samples"),
+        _ => (by_tokens, "counted tokens"),
+    };
+    let mut charts = vec![
+        chart("loss-tokens", by_tokens, counted_work, unit, against(|p| p.tokens, "tokens", 1.0)),
         chart("loss-time", by_time, "virtual seconds", unit, against(|p| p.seconds, "seconds", 1.0)),
         chart(
             "loss-bytes",
@@ -100,7 +104,19 @@ pub(super) fn charts(world: &World, summary: &Value) -> Vec<Chart> {
             y: "peer",
             kind: Kind::Cells { rows: world.peers().len(), cells: counted(world) },
         },
-    ]
+    ];
+    charts.extend(rate_factors(world).map(|line| {
+        chart("rate-factor", "Factor of the learning rate", "virtual seconds", "factor", vec![line])
+    }));
+    charts
+}
+
+/// The factor of the first training peer's learning rates until the end, unless it was always 1.
+fn rate_factors(world: &World) -> Option<Line> {
+    let end = (world.now(), world.rate_factors.last()?.1);
+    let points =
+        world.rate_factors.iter().chain([&end]).map(|(at, factor)| (at.0 as f64 / 1e6, f64::from(*factor)));
+    Some(Line { name: "first training peer".into(), points: points.collect() })
 }
 
 /// The plot of one of a script's own metrics, which is named by its column.

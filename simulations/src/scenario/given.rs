@@ -1,7 +1,7 @@
 //! The settings that a scenario gives: its fields that are options of `driftless new`, and its `[session]` table.
 
-use driftless_presets::TermsError;
 use driftless_presets::presets::Overrides;
+use driftless_presets::{NamedMethod, TermsError};
 use driftless_protocol::agreed::manifest::{Manifest, RULES, text};
 use driftless_protocol::method::{Combine, MethodName};
 use serde::de::DeserializeOwned;
@@ -14,16 +14,13 @@ impl Scenario {
         let Scenario { period, codec, learning_rate, batch, proximal, .. } = *self;
         let combine = self.aggregation.as_deref().map(str::parse::<Combine>).transpose();
         let combine = combine.map_err(|error| wrong("aggregation", error.to_string()))?;
-        Ok(Overrides {
-            method,
-            period,
-            codec,
-            learning_rate,
-            batch,
-            proximal,
-            combine,
-            ..Overrides::default()
-        })
+        let given =
+            Overrides { period, codec, learning_rate, batch, proximal, combine, ..Overrides::default() };
+        let Some(name) = method.map(|name| self.named(name)) else { return Ok(given) };
+        // A sweep's period is for its other methods, and `[session]` may choose the aggregation.
+        let period = period.filter(|_| name != NamedMethod::Synchronous);
+        let named = name.overrides(Overrides { period, ..given }).map_err(without_flags)?;
+        Ok(if self.sets("combine") { Overrides { combine, ..named } } else { named })
     }
 
     /// The value at a dotted path in `[session]`, if it has this type. [`with_session`] reports an invalid one.
@@ -44,7 +41,7 @@ impl Scenario {
         algorithm
             .keys()
             .map(String::as_str)
-            .chain([name.as_str()])
+            .chain([self.named(name).as_str()])
             .any(|table| self.sets(&format!("method.{table}.{field}")))
     }
 
@@ -62,7 +59,7 @@ impl Scenario {
 pub(super) fn with_session(
     manifest: &Manifest,
     mut fields: toml::Table,
-    name: Option<MethodName>,
+    name: Option<NamedMethod>,
 ) -> Result<Manifest, ScenarioError> {
     let session = |error: String| wrong("session", error);
     let text = toml::to_string(manifest).map_err(|error| session(error.to_string()))?;
@@ -120,11 +117,11 @@ pub(super) fn refuse_conflicts(requested: &Overrides, manifest: &Manifest) -> Re
 fn merge_hyperparameters(
     method: &mut toml::Table,
     tables: &toml::Table,
-    name: MethodName,
+    name: NamedMethod,
 ) -> Result<(), ScenarioError> {
     for (key, value) in tables {
         if key != "one-byte" {
-            key.parse::<MethodName>().map_err(|error| wrong("session.method", error.to_string()))?;
+            key.parse::<NamedMethod>().map_err(|error| wrong("session.method", error))?;
         }
         if !value.is_table() {
             return Err(wrong(&format!("session.method.{key}"), "must be a table of hyperparameters"));
@@ -135,6 +132,12 @@ fn merge_hyperparameters(
             [algorithm.as_str(), name.as_str()].map(|key| tables.get(key).and_then(toml::Value::as_table));
         if let toml::Value::Table(values) = values {
             applying.into_iter().flatten().for_each(|table| merge(values, table));
+            // This is plain DiLoCo, whose peers wait for each result.
+            let is_zero = |key| values.get(key).and_then(|value| value.clone().try_into().ok()) == Some(0.0);
+            let is_given = |key| applying.into_iter().flatten().any(|table| table.contains_key(key));
+            if is_zero("tau") && is_zero("alpha") && is_given("alpha") && !is_given("max_overrun") {
+                values.insert("max_overrun".into(), "strict".into());
+            }
         }
     }
     Ok(())

@@ -4,7 +4,7 @@ use driftless_presets::defaults::{MOST_TOKENS, combine_for, deadline_for, method
 use driftless_presets::presets::Overrides;
 use driftless_presets::settings::{self, ExpectedPeers, Requested, Settings, Start};
 use driftless_presets::tables::{self, TableRequest};
-use driftless_presets::{TermsError, step_size, tuning};
+use driftless_presets::{NamedMethod, TermsError, step_size, tuning};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
@@ -24,7 +24,7 @@ use crate::setup::{Lie, Setup};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chosen {
     /// The method's name, if it is chosen by name.
-    pub name: Option<MethodName>,
+    pub name: Option<NamedMethod>,
     /// The planner's settings, if it chose them.
     pub settings: Option<Settings>,
     /// What `driftless new` would warn of.
@@ -105,7 +105,7 @@ impl Scenario {
                 draft.finished(&draft.with_preset(None, None)?, self.session.clone(), None)?,
                 Chosen::default(),
             ),
-            Some(MethodChoice::Named(name)) => decided(Some(name))?,
+            Some(MethodChoice::Named(name)) => decided(Some(name.preset()))?,
             Some(MethodChoice::Auto) => decided(None)?,
             Some(MethodChoice::Recommended) => {
                 let default = method_for(
@@ -125,11 +125,20 @@ impl Scenario {
             }
         };
         (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest, batch), manifest);
+        self.keep_steps(&mut setup.manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
             self.assign(task, setup, &mut chosen)?;
         }
         Ok(chosen)
+    }
+
+    /// Keeps the merges of a finished manifest from overwriting steps, unless `[session]` fixes the rules or asks for that.
+    pub(super) fn keep_steps(&self, manifest: &mut Manifest) {
+        if manifest.overwrites_steps() && !self.sets("extensions.keeps_steps") {
+            manifest.rules = if self.sets("rules") { manifest.rules } else { EXTENSIBLE_RULES };
+            manifest.keep_steps();
+        }
     }
 }
 
@@ -220,7 +229,7 @@ impl<'a> Draft<'a> {
             weigh_by_rows(&mut manifest, self.rows_per_site());
         }
         let manifest = self.finished(&manifest, scenario.session.clone(), Some(name))?;
-        Ok((manifest, Chosen { name: Some(name), settings: Some(settings), warning }))
+        Ok((manifest, Chosen { name: Some(scenario.named(name)), settings: Some(settings), warning }))
     }
 
     /// The valid draft of a method, in which a cost model has its nominal size. It has all of `[session]` but the extensions, which
@@ -264,13 +273,15 @@ impl<'a> Draft<'a> {
         given: Option<MethodName>,
         name: Option<MethodName>,
     ) -> Result<Manifest, ScenarioError> {
-        if let Some(name) = name.filter(|name| name.is_for_silos() && !self.scenario.is_private()) {
+        let named = name.map(|name| self.scenario.named(name));
+        if let Some(name) = named.filter(|name| name.is_for_silos() && !self.scenario.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
         }
         let (members, budget_tokens) = (Some(self.contributors), Some(self.base.training.budget_tokens));
         let overrides = Overrides { members, budget_tokens, ..self.scenario.overrides(given)? };
-        let preset = self.hyperparameters(overrides, name).map_err(without_flags)?;
+        let mut preset = self.hyperparameters(overrides, name).map_err(without_flags)?;
+        named.into_iter().for_each(|name| name.set_outer_step(&mut preset.method));
         let mut manifest = Manifest { combine: overrides.combine.unwrap_or_default(), ..self.base.clone() };
         if name.is_some() {
             let usual = preset.clone().manifest(manifest.committee.clone(), manifest.data.clone());
@@ -293,7 +304,8 @@ impl<'a> Draft<'a> {
         fields: toml::Table,
         name: Option<MethodName>,
     ) -> Result<Manifest, ScenarioError> {
-        let (scenario, mut manifest) = (self.scenario, with_session(manifest, fields, name)?);
+        let scenario = self.scenario;
+        let mut manifest = with_session(manifest, fields, name.map(|name| scenario.named(name)))?;
         refuse_conflicts(&scenario.overrides(name)?, &manifest)?;
         if let (Model::Gpt(stand_in), Some(cost)) = (&mut manifest.model, &scenario.cost_model) {
             stand_in.layers = stand_in.layers.max(cost.least_layers(manifest.method.fragments()));

@@ -1,5 +1,6 @@
 //! A scenario's method by name, and the choice of `driftless plan` among the methods.
 
+use driftless_presets::NamedMethod;
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
@@ -17,7 +18,7 @@ use crate::setup::{PeerSetup, Setup};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) enum MethodChoice {
-    Named(MethodName),
+    Named(NamedMethod),
     /// What `driftless new` chooses for these peers and links.
     Auto,
     /// The method that `driftless plan` recommends.
@@ -25,9 +26,9 @@ pub(super) enum MethodChoice {
 }
 
 impl MethodChoice {
-    /// The method, if the scenario names it.
+    /// The method's preset, if the scenario names it.
     pub(super) fn name(self) -> Option<MethodName> {
-        if let MethodChoice::Named(name) = self { Some(name) } else { None }
+        if let MethodChoice::Named(name) = self { Some(name.preset()) } else { None }
     }
 }
 
@@ -72,9 +73,17 @@ impl Scenario {
                 name.to_owned().try_into().map(Some).map_err(|error: String| wrong("method", error))
             }
             (None, None) if is_real && (!self.sets("method") || adjusts_default) => {
-                Ok(Some(MethodChoice::Named(MethodName::StreamingDiLoCo)))
+                Ok(Some(MethodChoice::Named(MethodName::StreamingDiLoCo.into())))
             }
             (choice, None) => Ok(choice),
+        }
+    }
+
+    /// The name by which the scenario knows the method of this preset, which may be a baseline's.
+    pub(super) fn named(&self, preset: MethodName) -> NamedMethod {
+        match self.method_choice() {
+            Ok(Some(MethodChoice::Named(name))) if name.preset() == preset => name,
+            _ => preset.into(),
         }
     }
 }

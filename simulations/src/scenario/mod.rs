@@ -6,9 +6,11 @@ mod compressor;
 mod cost;
 #[allow(unreachable_pub)]
 mod faults;
+mod function;
 mod given;
 mod manifest;
 mod method;
+mod outer;
 #[allow(unreachable_pub)]
 mod peers;
 mod plan;
@@ -35,6 +37,7 @@ use compressor::CompressorForm;
 use cost::CostForm;
 use faults::FaultForm;
 use method::MethodChoice;
+use outer::OuterForm;
 use peers::PeersForm;
 use script::ScriptForm;
 use split::Split;
@@ -64,6 +67,8 @@ pub struct Scenario {
     script: Option<ScriptForm>,
     /// The Python function that compresses updates in the place of the codec.
     compressor: Option<CompressorForm>,
+    /// The Python function that takes the outer step.
+    outer: Option<OuterForm>,
     /// The dataset's files; a bundled dataset if there are none.
     #[serde(default, deserialize_with = "one_or_many")]
     data: Vec<PathBuf>,
@@ -298,7 +303,7 @@ impl Scenario {
         let scenario: Scenario = toml::from_str(text).map_err(invalid)?;
         let written = toml::from_str(text).map_err(invalid)?;
         scenario.check_script_fields(&written)?;
-        scenario.with_end(&written)
+        scenario.with_exact_updates().with_end(&written)
     }
 
     /// Makes the scenario's paths relative to the folder of its file, instead of the working directory.
@@ -325,7 +330,7 @@ impl Scenario {
             driftless_compute::with_labels(&named),
             self.trace_files(),
             self.script_files(),
-            self.compressor_files(),
+            self.function_files(),
         ]
         .concat()
     }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use driftless_output::Inputs;
+use driftless_presets::NamedMethod;
 use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::planner::{LossyPath, ON_A_LINE};
@@ -108,6 +109,11 @@ impl Scenario {
             self.fit_deadline(&mut setup)?;
         }
         self.add_compressor(&mut setup)?;
+        self.add_outer_step(&mut setup)?;
+        setup.manifest.overwriting_warning().into_iter().for_each(|warning| chosen.warn(warning));
+        if self.period.is_some_and(|period| period != 1) && chosen.name == Some(NamedMethod::Synchronous) {
+            chosen.warn("synchronous averages after every step, so `period` does not apply to it".into());
+        }
         let overhead = if self.network.overhead { ON_A_LINE } else { 1.0 };
         divide_bandwidths(&mut setup, overhead / LossyPath { loss: self.network.loss }.carried());
         let mut wishes = Vec::new();

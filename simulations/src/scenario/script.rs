@@ -153,6 +153,7 @@ impl Scenario {
             part: String::new(),
             script: script.map(Arc::new),
             compressor: None,
+            outer_step: None,
         };
         setup.peers.iter_mut().for_each(|peer| peer.engine = EngineKind::CpuWith(part.clone()));
         Ok(())
@@ -192,15 +193,16 @@ impl Scenario {
             *issuer = creator;
         }
         setup.elected &= matches!(manifest.committee, Committee::Elected { .. });
-        let mut fields = self.session.clone();
+        let (mut fields, named) = (self.session.clone(), name.map(|name| self.named(name)));
         fields.retain(|key, value| key != "method" || !value.is_str());
-        setup.manifest = with_session(&manifest, fields, name)?;
+        setup.manifest = with_session(&manifest, fields, named)?;
+        self.keep_steps(&mut setup.manifest);
         refuse_conflicts(&self.overrides(name)?, &setup.manifest)?;
         self.check_script_session(&setup.manifest, peers)?;
 
         let (source, weights) = (Source::Files(Vec::new()), Weights::Pretrained(parameters.into()));
         self.assign_to_all(setup, source, weights, Some(script)).map_err(|error| wrong("script", error))?;
-        let mut chosen = Chosen { name, ..Chosen::default() };
+        let mut chosen = Chosen { name: named, ..Chosen::default() };
         warnings.into_iter().for_each(|warning| chosen.warn(warning));
         Ok(chosen)
     }
@@ -250,11 +252,12 @@ impl Scenario {
                 "with a script, give each group's `step` instead of `tokens-per-second`",
             ));
         }
+        let name = method.and_then(MethodChoice::name);
         let options = [
             ("seed", text(Some(self.seed))),
             ("committee", committee),
-            ("method", text(method.and_then(MethodChoice::name))),
-            ("period", text(self.period)),
+            ("method", text(name.map(|name| self.named(name)))),
+            ("period", text(self.overrides(name)?.period)),
             ("codec", text(self.codec)),
             ("proximal", text(self.proximal)),
             ("aggregation", self.aggregation.clone()),

@@ -60,6 +60,7 @@ impl World {
             Scheduled::Compute { peer, life, job } if self.lives(peer, life) => {
                 let id = job.id;
                 let result = self.compute(peer, *job);
+                self.check_outer_step(peer)?;
                 self.input(peer, Input::Computed { id, result })
             }
             Scheduled::Assemble { peer, life, job } if self.lives(peer, life) => {

@@ -104,6 +104,8 @@ pub struct World {
     /// Lengths of blobs, if the model is a nominal one.
     pub(crate) nominal: Option<Nominal>,
     pub(crate) decided: Vec<Decided>,
+    /// Each change of the factor by which the first training peer multiplies its learning rates.
+    pub(crate) rate_factors: Vec<(Time, f32)>,
     /// Certified blocks as the disks share them.
     blocks: BTreeMap<Height, Vec<Arc<CertifiedBlock>>>,
     /// The heights to which a rollback is scheduled, with their states once they are certified.
@@ -190,6 +192,7 @@ impl World {
             detection: setup.detection,
             nominal,
             decided: Vec::new(),
+            rate_factors: Vec::new(),
             blocks: BTreeMap::new(),
             rollback_states: BTreeMap::new(),
             candidates: VecDeque::new(),

@@ -11,6 +11,7 @@ mod chaos; // peers that keep failing
 mod clocks; // that are fast or slow
 mod command_line; // `driftless-sim` as it is typed
 mod commands; // pause, resume, finish, leave, stop
+mod counted_steps; // and how far they move the model
 mod crashes; // power cuts between any two outputs
 mod crowd; // more peers than can all know each other
 mod decoupled; // slots that do not wait for the slow

@@ -185,7 +185,7 @@ fn the_choice_of_a_method_knows_the_bandwidth_at_the_start_of_a_trace() {
 #[test]
 fn settings_that_would_have_no_effect_are_refused() {
     let cases: [(&[(&str, &str)], &str); 9] = [
-        (&[("method", "diloco")], "use one of streaming-diloco"),
+        (&[("method", "gossip")], "use one of streaming-diloco"),
         (&[("method", "muloco"), ("session.method.mulocco.eta", "1.0")], "session.method: unknown method"),
         (&[("method", "muloco"), ("session.method.muloco.etta", "1.0")], "`eta`?"),
         (&[("period", "9"), ("session.method.streaming-diloco.period", "8")], "period: has another value"),

@@ -33,7 +33,8 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
         }
     }
     // Zeroth-order methods can barely train a language model from scratch.
-    let is_small = options.method.is_some_and(|method| method.is_fine_tuning() || method.is_for_silos());
+    let is_small =
+        options.method.is_some_and(|method| method.preset().is_fine_tuning() || method.is_for_silos());
     let name = options.model.as_deref().unwrap_or(if is_small { "mlp:64-32-10" } else { "gpt:tiny" });
     let preset = Manifest::preset(name).map_err(usage)?;
     if preset.model.vocabulary().is_some_and(|tokens| tokens > 256) {

@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::sample::Sampling;
+use driftless_presets::NamedMethod;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::quantity;
@@ -103,12 +104,13 @@ pub(crate) struct Options {
     /// The training method, such as tern-loco or fedavg.
     ///
     /// Low-communication methods: tern-loco, tern-loco-thin,
-    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
+    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Uncompressed baselines: diloco or synchronous.
+    /// Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, in which each site has
     /// its own rows and the slowest site is 8 times slower than the fastest: fedcompass or fedavg [default:
     /// tern-loco; muloco with --codec and for tables].
     #[arg(long, value_name = "METHOD")]
-    pub method: Option<MethodName>,
+    pub method: Option<NamedMethod>,
     /// Train on cpu, gpu or gpu:NAME.
     ///
     /// Several devices are assigned to the peers in turn. With a single GPU entry, every second peer uses the GPU and the
@@ -241,11 +243,10 @@ pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandErr
     let (preset, schema) = dataset::choose(options, output)?;
     let usual =
         if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
-    let method = options.method.unwrap_or(usual);
-    let silos = method.is_for_silos();
+    let named = options.method.unwrap_or(usual.into());
+    let (method, silos) = (named.preset(), named.is_for_silos());
     let peers = usize::from(options.peers);
     let overrides = Overrides {
-        method: Some(method),
         period: options.period,
         codec: options.codec,
         members: Some(peers as u32),
@@ -255,9 +256,10 @@ pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandErr
         strict: true,
         ..Overrides::default()
     };
-    let mut preset = overrides.apply(preset)?;
+    let mut preset = named.overrides(overrides)?.apply(preset)?;
+    named.set_outer_step(&mut preset.method);
     // FedAvg on a table counts the mean of its sites' tokens.
-    let counted_sites = if method == MethodName::FedAvg && schema.is_some() { 1 } else { peers as u64 };
+    let counted_sites = if named == MethodName::FedAvg.into() && schema.is_some() { 1 } else { peers as u64 };
     let stop_at = match options.slots {
         Some(slots) => {
             fit_fragments(&mut preset.method, slots, output);

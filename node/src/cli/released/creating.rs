@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_presets::NamedMethod;
 use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
@@ -17,6 +18,31 @@ use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_network::bandwidth::Rate;
 use driftless_runtime::engine::device::Device;
+
+/// A baseline appears as the preset that it starts from, and stays unless a program changes that.
+impl Frozen<Option<NamedMethod>> for Option<MethodName> {
+    fn of(method: &Option<NamedMethod>) -> Self {
+        method.map(NamedMethod::preset)
+    }
+
+    fn write_to(&self, method: &mut Option<NamedMethod>) {
+        if *self != method.map(NamedMethod::preset) {
+            *method = self.map(NamedMethod::from);
+        }
+    }
+}
+
+impl Frozen<Vec<NamedMethod>> for Vec<MethodName> {
+    fn of(methods: &Vec<NamedMethod>) -> Self {
+        methods.iter().map(|method| method.preset()).collect()
+    }
+
+    fn write_to(&self, methods: &mut Vec<NamedMethod>) {
+        if !self.iter().copied().eq(methods.iter().map(|method| method.preset())) {
+            *methods = self.iter().copied().map(NamedMethod::from).collect();
+        }
+    }
+}
 
 /// Create a session.
 #[derive(Debug, Clone, Args)]

@@ -142,6 +142,9 @@ impl ManifestFile {
         if !self.has("data") && manifest.data.is_private() {
             manifest.rules = manifest.rules.max(config::rules_for(&manifest));
         }
+        if request.has_recovery() {
+            manifest.keep_steps();
+        }
         check_data(&manifest, &data, tokenizer)?;
         if !manifest.origin.is_seed() {
             return Err(wrong(

@@ -119,6 +119,7 @@ pub(crate) async fn adopt(
         outer_learning_rate: None,
         outer_momentum: None,
         corrects_drift: request.overrides.method.is_none(),
+        scales_rates: true,
         best_metric: None,
         maximize: false,
         patience: None,

@@ -27,6 +27,8 @@ pub(crate) struct Script {
     pub outer_momentum: Option<f32>,
     /// Whether sites with their own data may get the drift correction.
     pub corrects_drift: bool,
+    /// Whether the learning rate may follow the number of peers.
+    pub scales_rates: bool,
     /// The metric that chooses the best state, and whether higher is better.
     pub best_metric: Option<String>,
     pub maximize: bool,
@@ -104,6 +106,9 @@ impl Script {
         let mut draft = SessionConfig { parameters: Some(parameters), ..config }
             .draft_with(data, files, seed, extensions)?;
         draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
+        if !self.scales_rates {
+            external::keep_rates(&mut draft.manifest);
+        }
         if pools_epochs {
             crate::creation::epochs::pool(&mut draft.manifest, samples, request, creator.output);
         }
@@ -131,7 +136,6 @@ impl Script {
         let shape = ExternalShape { parameters, creator_group_size: self.group_size };
         let method = request.overrides.method.unwrap_or(external::METHOD);
         let mut preset = external::preset(shape, Overrides { method: Some(method), ..request.overrides })?;
-        self.set_outer_step(&mut preset.method, method)?;
         // Only Streaming DiLoCo has an outer momentum.
         let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
         if request.method(&preset.model) != method && !has_outer_step {
@@ -139,6 +143,7 @@ impl Script {
             preset = request.overrides.apply(preset)?;
         }
         let mut config = request.config(preset, creator.signer.key())?;
+        self.set_outer_step(&mut config.preset.method, method)?;
         self.set_length(&mut config, request);
         if has_statistics {
             external::add_statistics_fragment(&mut config.preset.method);

@@ -131,7 +131,7 @@ fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
     before.clip = clip_for(&before.committee, before.admission, &before.method);
     let inherited = serde_json::json!({
         "nonce": Hash::of(b"nonce"), "repeatable": true, "cooldown": 0.5, "beta1": 0.5, "beta2": 0.75, "rate_scaling": 3,
-        "tuned_for": 4, "max_site_weight": 9, "muon_momentum": 0.5, "lookahead": 1.5, "crowd_warmup": 0.5, "reserves": true, "hub_datasets": ["hf://datasets/a/b@c"],
+        "tuned_for": 4, "max_site_weight": 9, "muon_momentum": 0.5, "lookahead": 1.5, "crowd_warmup": 0.5, "max_retuning": 1.5, "keeps_steps": true, "reserves": true, "hub_datasets": ["hf://datasets/a/b@c"],
     });
     before.set_extensions(serde_json::from_value(inherited.clone()).unwrap());
     let same_access =

@@ -114,6 +114,10 @@ pub struct Extensions {
     pub recipe: Option<Recipe>,
     /// See [`Features::revocable_readers`](super::Features::revocable_readers).
     pub revocable_readers: bool,
+    /// Streaming DiLoCo's merge keeps the steps that were taken during the exchange, whatever `alpha` is.
+    pub keeps_steps: bool,
+    /// The factor of `tuned_for` is at most this instead of 2, and `crowd_warmup` starts it from 1.
+    pub max_retuning: Option<f32>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -206,6 +210,8 @@ impl Extensible for Extensions {
             imported_adapters,
             recipe,
             revocable_readers,
+            keeps_steps,
+            max_retuning,
             #[cfg(test)]
             example,
         } = self;
@@ -252,6 +258,8 @@ impl Extensible for Extensions {
             Field { name: "imported_adapters", since: Version(0, 5, 0), value: imported_adapters },
             Field { name: "recipe", since: Version(0, 5, 0), value: recipe },
             Field { name: "revocable_readers", since: Version(0, 5, 0), value: revocable_readers },
+            Field { name: "keeps_steps", since: Version(0, 5, 0), value: keeps_steps },
+            Field { name: "max_retuning", since: Version(0, 5, 0), value: max_retuning },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -382,6 +390,7 @@ impl Manifest {
             lookahead,
             crowd_warmup,
             planned_link,
+            max_retuning,
             ..
         } = self.extensions();
         planned_link.map_or(Ok(()), PlannedLink::check)?;
@@ -408,6 +417,8 @@ impl Manifest {
         let (ahead, share) = (lookahead.unwrap_or(0.0), crowd_warmup.unwrap_or(1.0));
         need((0.0..=4.0).contains(&ahead), "extensions.lookahead", ahead, "0 to 4")?;
         need(share > 0.0 && share <= 1.0, "extensions.crowd_warmup", share, "above 0 and at most 1")?;
+        let factor = max_retuning.unwrap_or(1.0);
+        need((1.0..=64.0).contains(&factor), "extensions.max_retuning", factor, "1 to 64")?;
         need(max_site_weight != Some(0), "extensions.max_site_weight", 0, "at least 1")?;
         need(epoch_samples != Some(0), "extensions.epoch_samples", 0, "at least 1")?;
         if let Some(TimedRounds { time, steps }) = timed_rounds {

@@ -1,8 +1,8 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
 use super::{
-    Admission, Data, EXTENSIBLE_RULES, FastRounds, Manifest, Origin, Pacing, PlannedLink, STRICT_RULES,
-    TABLE_RULES, TimedRounds, Weight,
+    Admission, Data, EXTENSIBLE_RULES, Extensions, FastRounds, Manifest, Origin, Pacing, PlannedLink,
+    STRICT_RULES, TABLE_RULES, TimedRounds, Weight,
 };
 use crate::agreed::committee::MAX_SEATS;
 use crate::basics::identity::PeerKey;
@@ -65,6 +65,8 @@ pub struct Features {
     pub timed_rounds: Option<TimedRounds>,
     /// The number of equally fast members that the learning rates are for, if members adjust them to the actual number.
     pub tuned_for: Option<u16>,
+    /// A merge of Streaming DiLoCo keeps the steps since the contribution in full. In a timed round those may be a whole round's.
+    pub keeps_steps: bool,
     /// How sites with their own data are weighted, unless it is by their tokens.
     pub site_weight: Option<Weight>,
     /// The owner can roll back, combine changes and reset the voters, and votes alone while too few others can. States list their
@@ -126,6 +128,39 @@ impl Manifest {
     pub fn trains_during_exchanges(&self) -> bool {
         matches!(self.method, Method::StreamingDiLoCo(_) | Method::TernLoCo(_))
             && self.method.overrun_steps() > 0
+    }
+
+    /// Whether a merge overwrites most of the steps that were taken during its exchange, although they are counted. The extension
+    /// `keeps_steps` prevents that.
+    #[doc(hidden)]
+    pub fn overwrites_steps(&self) -> bool {
+        matches!(&self.method, Method::StreamingDiLoCo(method) if method.overwrites_steps())
+            && !self.features().keeps_steps
+    }
+
+    /// Sets the extension `keeps_steps` if a new session needs it, and its rules allow extensions.
+    #[doc(hidden)]
+    pub fn keep_steps(&mut self) {
+        if self.overwrites_steps() && self.features().extensions {
+            self.set_extensions(Extensions { keeps_steps: true, ..self.extensions() });
+        }
+    }
+
+    /// The warning for a session that [overwrites steps](Self::overwrites_steps).
+    #[doc(hidden)]
+    pub fn overwriting_warning(&self) -> Option<String> {
+        self.overwrites_steps().then(|| {
+            format!(
+                "with alpha = {}, each merge overwrites steps that were taken during its exchange, although they are counted. Create \
+                 the session with tau = 0 and max_overrun = \"strict\", or under rules 7 with the extension keeps_steps",
+                self.method.alpha()
+            )
+        })
+    }
+
+    /// The extension `max_retuning`.
+    pub(crate) fn max_retuning(&self) -> Option<f32> {
+        if let Origin::Extended(extended) = &self.origin { extended.extensions.max_retuning } else { None }
     }
 
     /// The extension `lookahead`, if it applies. The residual has to offset it.
@@ -191,6 +226,8 @@ impl Manifest {
             full_weights: full_work && !screened,
             growing_leases: full_work && self.method.trains_on() || timed_rounds.is_some(),
             timed_rounds,
+            keeps_steps: matches!(self.method, Method::StreamingDiLoCo(_))
+                && (timed_rounds.is_some() || self.extensions().keeps_steps),
             tuned_for: self.extensions().tuned_for,
             closed,
             invited_readers,

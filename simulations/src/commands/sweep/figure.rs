@@ -60,6 +60,8 @@ pub(super) struct Frame {
     names: Vec<String>,
     x: Range<f64>,
     y: Range<f64>,
+    /// The labels of the whole numbers on the horizontal axis, if it has no scale.
+    values: Vec<String>,
 }
 
 impl Frame {
@@ -71,7 +73,12 @@ impl Frame {
         let high = points().map(|(_, y)| y.mean + y.deviation).reduce(f64::max)?;
         let margin = if high > low { 0.05 * (high - low) } else { 0.5 };
         let x = 0.0..if right > 0.0 { 1.03 * right } else { 1.0 };
-        Some(Frame { x_label, y_label, names, x, y: low - margin..high + margin })
+        Some(Frame { x_label, y_label, names, x, y: low - margin..high + margin, values: Vec::new() })
+    }
+
+    /// Puts these values at 0, 1, 2 and so on of the horizontal axis.
+    pub(super) fn with_values(self, values: Vec<String>) -> Frame {
+        Frame { x: -0.5..values.len() as f64 - 0.5, values, ..self }
     }
 
     /// The panels as one SVG document, with the legend below them.
@@ -119,9 +126,19 @@ impl Frame {
         let digits = ticks.iter().map(|value| tick(value).len()).max().unwrap_or(0) as u32;
         builder.margin(14).margin_right(24).x_label_area_size(72).y_label_area_size(52 + 15 * digits);
         let mut chart = builder.build_cartesian_2d(self.x.clone(), self.y.clone())?;
+        let value = |at: &f64| {
+            let value = self.values.get(at.round() as usize).filter(|_| (at - at.round()).abs() < 0.01);
+            value.cloned().unwrap_or_default()
+        };
         let mut mesh = chart.configure_mesh();
         mesh.x_desc(&self.x_label).y_desc(&self.y_label).label_style(FONT).x_labels(7).y_labels(Y_TICKS);
         mesh.x_label_formatter(&tick).y_label_formatter(&tick);
+        if let Some(longest) = self.values.iter().map(|value| value.chars().count()).max() {
+            // Long values shrink to fit.
+            let size = (3 * PANEL.0 / 2 / (longest * self.values.len()).max(1) as u32).clamp(8, FONT.1);
+            mesh.x_labels(self.values.len() + 1).x_label_formatter(&value).x_label_style((FONT.0, size));
+            mesh.axis_desc_style(FONT);
+        }
         mesh.max_light_lines(0).bold_line_style(BLACK.mix(0.1)).axis_style(BLACK.stroke_width(2)).draw()?;
         let Range { start: bottom, end: top } = self.y;
         for (from, until) in plot.faults.iter().filter(|(from, _)| self.x.contains(from)) {

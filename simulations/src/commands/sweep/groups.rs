@@ -42,17 +42,21 @@ pub(super) struct Panel<'a> {
     pub groups: Vec<Group<'a>>,
 }
 
-/// Overlays the methods, or else the values of the first axis. Each combination of the other axes gets a panel.
-pub(super) fn panels<'a>(axes: &[Axis], runs: &'a [Finished]) -> Vec<Panel<'a>> {
-    let overlaid = axes.iter().position(Axis::is_method).or(axes.iter().position(|axis| !axis.is_seed()));
+/// Overlays the methods, or else the values of the first axis. Each combination of the other axes gets a panel. A group has the runs
+/// of all seeds, and of all values of the axis `across`.
+pub(super) fn panels<'a>(axes: &[Axis], runs: &'a [Finished], across: Option<usize>) -> Vec<Panel<'a>> {
+    let divides = |at: &usize| !axes[*at].is_seed() && Some(*at) != across;
+    let dividing = || (0..axes.len()).filter(divides);
+    let overlaid = dividing().find(|at| axes[*at].is_method()).or(dividing().next());
     let mut panels: Vec<Panel<'a>> = Vec::new();
     for run in runs {
         let pairs = || axes.iter().zip(&run.point.values);
-        let others = pairs().enumerate().filter(|(at, (axis, _))| Some(*at) != overlaid && !axis.is_seed());
+        let others = pairs().enumerate().filter(|(at, _)| Some(*at) != overlaid && divides(at));
         let title = label(others.map(|(_, pair)| pair));
         let name = match overlaid {
             Some(at) if axes[at].is_method() => run.point.values[at].clone(),
             Some(at) => label(pairs().skip(at).take(1)),
+            None if across.is_some() => "mean over seeds".into(),
             None => run.point.settings["effective.method"].as_str().unwrap_or_default().to_owned(),
         };
         let panel = find_or_push(

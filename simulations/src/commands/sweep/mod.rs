@@ -9,6 +9,7 @@
 //! | `tables.rs` | the CSV files and the standard output |
 //! | `groups.rs` | means and standard deviations over seeds |
 //! | `marks.rs` | the faults on the time axis |
+//! | `result.rs` | the final loss against each varied field |
 //! | `figure.rs`, `page.rs` | the SVG figures and the HTML report |
 
 mod figure;
@@ -16,6 +17,7 @@ pub(crate) mod grid;
 mod groups;
 mod marks;
 mod page;
+mod result;
 mod runs;
 mod settings;
 mod stored;

@@ -9,6 +9,7 @@ use super::figure::{Frame, Plot};
 use super::grid::Axis;
 use super::groups::{Group, Panel, Spread, panels};
 use super::marks::Mark;
+use super::result;
 use super::runs::Finished;
 use crate::report::{column, metric_columns};
 
@@ -18,7 +19,7 @@ const FIGURES: [(&str, &str, &str, &str); 5] = [
     ("accuracy-time.svg", "Accuracy against time", "seconds", "accuracy"),
     ("loss-tokens.svg", "Loss against tokens", "tokens", "loss"),
     ("loss-bytes.svg", "Loss against traffic", "bytes_sent", "loss"),
-    ("tokens-time.svg", "Tokens against time", "seconds", "tokens"),
+    ("tokens-time.svg", "Counted tokens against time", "seconds", "tokens"),
 ];
 /// The columns of the table of results: a field of the summary, its heading, its unit and its decimals.
 const RESULTS: [(&str, &str, f64, usize); 8] = [
@@ -39,12 +40,12 @@ const MAX_LISTED: usize = 12;
 pub(super) struct Report {
     pub html: String,
     /// Every figure by its file's name; `None` if the sweep has no data for it.
-    pub figures: Vec<(&'static str, Option<String>)>,
+    pub figures: Vec<(String, Option<String>)>,
 }
 
 /// Builds the report of one or more runs.
 pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String> {
-    let panels = panels(axes, runs);
+    let panels = panels(axes, runs, None);
     let first = &runs[0].point;
     let unit = first.settings["loss_unit"].as_str().unwrap_or_default();
     // A cost model's curve is an input of the simulation, and losses in different units cannot share an axis.
@@ -65,9 +66,19 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
         page.paragraph("No loss is shown, because the runs measure it in different units. See sweep.csv.");
     }
     add_faults(&mut page, runs);
+    let counted = if runs.iter().all(|run| run.point.unit == "samples") { "samples" } else { "tokens" };
+    let results = axes.iter().enumerate().map(|(at, axis)| {
+        let plotted =
+            result::plot(axes, runs, at, format!("final {}", unit_of("loss", 1.0, (unit, counted)).1));
+        (result::file(axis), format!("Final loss against {}", axis.field), plotted.filter(|_| has_losses))
+    });
+    let curves = FIGURES.map(|(file, heading, x, y)| {
+        let plotted = plot(&panels, x, y, (unit, counted)).filter(|_| y != "loss" || has_losses);
+        (file.to_owned(), heading.replace("tokens", counted), plotted)
+    });
     let mut figures = Vec::new();
-    for (file, heading, x, y) in FIGURES {
-        let Some((frame, plots)) = plot(&panels, x, y, unit).filter(|_| y != "loss" || has_losses) else {
+    for (file, heading, plotted) in results.chain(curves) {
+        let Some((frame, plots)) = plotted else {
             figures.push((file, None));
             continue;
         };
@@ -77,28 +88,30 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
         for plot in plots.chunks(1) {
             page.figure("", svg(plot)?);
         }
-        figures.push((file, Some(svg(&plots)?)));
+        let whole = svg(&plots)?;
+        figures.push((file, Some(whole)));
     }
     let mut metrics = metric_columns(runs.iter().flat_map(Finished::curve));
     metrics.retain(|name| !["metrics.loss", "metrics.accuracy"].contains(&name.as_str()));
     for name in &metrics {
-        let Some((frame, plots)) = plot(&panels, "seconds", name, unit) else { continue };
+        let Some((frame, plots)) = plot(&panels, "seconds", name, (unit, counted)) else { continue };
         page.heading(format!("{name} against time"));
         for plot in plots.chunks(1) {
             page.figure("", frame.svg(plot).map_err(|error| format!("cannot draw {name}: {error}"))?);
         }
     }
-    add_results(page.heading("Results"), &panels, has_losses, &metrics);
+    add_results(page.heading("Results"), &panels, has_losses, &metrics, counted);
     add_runs(page.heading("Runs"), axes, runs);
     page.heading("Scenario of the first run").preformatted(&first.text);
     Ok(Report { html: page.render(), figures })
 }
 
-/// The size and the label of the unit in which a field is plotted, given its largest value.
-fn unit_of(field: &str, largest: f64, loss_unit: &str) -> (f64, String) {
+/// The size and the label of the unit in which a field is plotted, given its largest value, the loss's unit and what is counted.
+fn unit_of(field: &str, largest: f64, (loss_unit, counted): (&str, &str)) -> (f64, String) {
+    let counted = format!("counted {counted}");
     let (name, units): (&str, &[(f64, &str)]) = match field {
         "seconds" => ("time", &[(1.0, "s"), (60.0, "min"), (3600.0, "h")]),
-        "tokens" => ("counted tokens", &[(1e3, "thousands"), (1e6, "millions"), (1e9, "billions")]),
+        "tokens" => (&counted, &[(1e3, "thousands"), (1e6, "millions"), (1e9, "billions")]),
         "bytes_sent" => ("sent by all peers", &[(1e3, "kB"), (1e6, "MB"), (1e9, "GB"), (1e12, "TB")]),
         "accuracy" => ("validation accuracy", &[(0.01, "%")]),
         "loss" => ("validation loss", &[(1.0, loss_unit)]),
@@ -109,7 +122,7 @@ fn unit_of(field: &str, largest: f64, loss_unit: &str) -> (f64, String) {
 }
 
 /// The panels of one figure, or `None` if no run has these fields.
-fn plot(panels: &[Panel<'_>], x: &str, y: &str, loss_unit: &str) -> Option<(Frame, Vec<Plot>)> {
+fn plot(panels: &[Panel<'_>], x: &str, y: &str, units: (&str, &str)) -> Option<(Frame, Vec<Plot>)> {
     let curve = |group: &Group<'_>| {
         let mut curve = group.curve(x, y);
         // The untrained model would take up most of the axis.
@@ -121,8 +134,8 @@ fn plot(panels: &[Panel<'_>], x: &str, y: &str, loss_unit: &str) -> Option<(Fram
     let curves: Vec<Vec<_>> = panels.iter().map(|panel| panel.groups.iter().map(curve).collect()).collect();
     let largest =
         |of: fn(&(f64, Spread)) -> f64| curves.iter().flatten().flatten().map(of).fold(0.0, f64::max);
-    let (x_unit, x_label) = unit_of(x, largest(|point| point.0), loss_unit);
-    let (y_unit, y_label) = unit_of(y, largest(|point| point.1.mean), loss_unit);
+    let (x_unit, x_label) = unit_of(x, largest(|point| point.0), units);
+    let (y_unit, y_label) = unit_of(y, largest(|point| point.1.mean), units);
     let scaled = |(x, y): &(f64, Spread)| {
         (x / x_unit, Spread { mean: y.mean / y_unit, deviation: y.deviation / y_unit })
     };
@@ -183,7 +196,7 @@ fn add_faults(page: &mut Page, runs: &[Finished]) {
     page.list(listed.chain(more));
 }
 
-fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool, metrics: &[String]) {
+fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool, metrics: &[String], counted: &str) {
     let groups =
         || panels.iter().flat_map(|panel| panel.groups.iter().map(move |group| (&panel.title, group)));
     let is_shown = |field: &str| {
@@ -196,7 +209,7 @@ fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool, metrics:
     columns.extend(fields.iter().zip(metrics).map(|(field, name)| (field.as_str(), name.as_str(), 1.0, 4)));
     let head = [Cell::new(""), Cell::new("runs")]
         .into_iter()
-        .chain(columns.iter().map(|column| Cell::new(column.1)));
+        .chain(columns.iter().map(|column| Cell::new(if column.0 == "tokens" { counted } else { column.1 })));
     let row = |(title, group): (&String, &Group<'_>)| {
         let name = if title.is_empty() { group.name.clone() } else { format!("{}, {title}", group.name) };
         let count = group.runs.len();

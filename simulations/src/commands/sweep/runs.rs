@@ -32,6 +32,8 @@ pub(super) struct Point {
     pub scenario: Scenario,
     pub settings: Settings,
     pub marks: Vec<Mark>,
+    /// What its session counts: tokens or samples.
+    pub unit: &'static str,
     pub folder: PathBuf,
     inputs: Inputs,
 }
@@ -89,6 +91,7 @@ impl Point {
                 scenario,
                 settings,
                 marks: marks(&plan),
+                unit: report::counted_unit(&plan.setup.manifest),
             })
         };
         let named = |run: usize| {

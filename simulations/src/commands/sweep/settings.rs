@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use driftless_presets::NamedMethod;
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::method::MethodName;
 use serde_json::Value;
 
 use crate::engine::EngineKind;
@@ -19,7 +19,7 @@ const OMITTED: [&str; 8] =
     ["name", "seed", "genesis", "origin", "committee", "admission", "data", "tokenizer"];
 
 /// The settings of a run: the program's version, the scenario's own fields, and the manifest that results.
-pub(super) fn settings(scenario: &toml::Table, plan: &Plan, method: Option<MethodName>) -> Settings {
+pub(super) fn settings(scenario: &toml::Table, plan: &Plan, method: Option<NamedMethod>) -> Settings {
     let mut settings = Settings::new();
     for (key, value) in
         scenario.iter().filter(|(key, _)| !["about", "faults", "seed", "session"].contains(&key.as_str()))

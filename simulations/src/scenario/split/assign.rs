@@ -74,6 +74,7 @@ impl Scenario {
                 part,
                 script: None,
                 compressor: None,
+                outer_step: None,
             });
         }
         Ok(())

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
+use driftless_presets::NamedMethod;
 use driftless_protocol::basics::quantity;
+use driftless_protocol::method::Combine;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::{Combine, MethodName};
 
 use crate::cli::commands::EarlierFlags;
 use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
@@ -71,13 +72,14 @@ pub(crate) struct Options {
     #[arg(long)]
     pub open: bool,
     /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
-    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
+    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Uncompressed baselines: diloco, or synchronous, which averages after every
+    /// step. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
     /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. With tables, --private,
     /// --privacy-budget, a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
     /// method when --from names a session].
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
-    pub method: Option<MethodName>,
+    pub method: Option<NamedMethod>,
     /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
     /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site [default: with a
     /// shared dataset, rounds are set by time, and each peer takes the steps that it can].
@@ -221,15 +223,18 @@ pub(crate) struct Options {
     /// The number of ranks that this peer's script may run with [default: 1].
     #[arg(help_heading = "Training scripts", long, value_name = "RANKS", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub group_size: Option<u16>,
-    /// The outer learning rate of streaming-diloco and fedavg.
+    /// The outer learning rate of streaming-diloco, diloco and fedavg.
     #[arg(help_heading = "Training scripts", long, value_name = "ETA", requires = "tensors")]
     pub outer_learning_rate: Option<f32>,
-    /// The outer Nesterov momentum of streaming-diloco and fedavg.
+    /// The outer Nesterov momentum of streaming-diloco, diloco and fedavg.
     #[arg(help_heading = "Training scripts", long, value_name = "MU", requires = "tensors")]
     pub outer_momentum: Option<f32>,
     /// Do not correct the drift of sites whose data differ. Their updates then include no gradient.
     #[arg(help_heading = "Training scripts", long, requires_all = ["tensors", "private"])]
     pub no_drift_correction: bool,
+    /// Do not raise the script's learning rate with the number of peers [default: it grows to at most 1.4 times the script's].
+    #[arg(help_heading = "Training scripts", long, requires = "tensors")]
+    pub no_rate_scaling: bool,
     /// The best state has the highest value of this metric that the scripts report, instead of the lowest loss.
     #[arg(
         help_heading = "Training scripts",

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use driftless_presets::NamedMethod;
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::manifest::Pacing;
@@ -50,7 +51,7 @@ impl Options {
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
         let (method, codec) = self.method_and_codec()?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
-        let request = Request {
+        let mut request = Request {
             name: self.name.clone(),
             source,
             data: driftless_compute::with_labels(&self.data),
@@ -67,8 +68,9 @@ impl Options {
                 have_equal_weights: self.table.equal,
                 minimum: self.table.start_with,
             },
+            named: method,
             overrides: Overrides {
-                method,
+                method: None,
                 period,
                 codec,
                 strict: false,
@@ -90,6 +92,9 @@ impl Options {
             privacy: self.privacy.budget(),
             peers,
         };
+        if let Some(method) = method {
+            request.overrides = method.overrides(request.overrides)?;
+        }
         self.check_scopes(&request, output)?;
         match method.filter(|method| method.is_for_silos() && !self.table.private) {
             None => Ok(request),
@@ -127,7 +132,7 @@ impl Options {
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
-            group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction,
+            group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction, no_rate_scaling,
             table: TableFlags {
                 private: _,
                 label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, map,
@@ -195,6 +200,7 @@ impl Options {
             ("--minimize", minimize.is_some(), Scope::Script),
             ("--patience", patience.is_some(), Scope::Script),
             ("--no-drift-correction", *no_drift_correction, Scope::Script),
+            ("--no-rate-scaling", *no_rate_scaling, Scope::Script),
             ("--outer-momentum", outer_momentum.is_some(), Scope::Script),
         ]
     }
@@ -214,6 +220,7 @@ impl Options {
                 outer_learning_rate,
                 outer_momentum,
                 corrects_drift: !self.no_drift_correction && self.method.is_none(),
+                scales_rates: !self.no_rate_scaling,
                 best_metric: self.maximize.clone().or(self.minimize.clone()),
                 maximize: self.maximize.is_some(),
                 patience: self.patience,
@@ -257,10 +264,12 @@ impl Options {
     }
 
     /// `--secure-aggregation` implies both.
-    fn method_and_codec(&self) -> Result<(Option<MethodName>, Option<Codec>), CommandError> {
+    fn method_and_codec(&self) -> Result<(Option<NamedMethod>, Option<Codec>), CommandError> {
         match self.method {
             _ if !self.secure_aggregation => Ok((self.method, self.codec)),
-            None | Some(MethodName::FedAvg) => Ok((Some(MethodName::FedAvg), Some(Codec::Masked))),
+            None | Some(NamedMethod::Preset(MethodName::FedAvg)) => {
+                Ok((Some(MethodName::FedAvg.into()), Some(Codec::Masked)))
+            }
             Some(method) => Err(CommandError::Usage(format!(
                 "--secure-aggregation requires --method fedavg; {method} would reveal individual updates"
             ))),

@@ -6,6 +6,7 @@ mod shown;
 
 use clap::{Arg, Args};
 use driftless_compute::huggingface::Quantization;
+use driftless_presets::NamedMethod;
 use driftless_presets::settings::{ExpectedPeers, LATENCY, PEERS, Settings, default_tokens};
 use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -58,7 +59,7 @@ pub(crate) struct Options {
     pub model: String,
     /// A training method to estimate; may be repeated [default: compare all methods; with --from, the choice of `new`].
     #[arg(long, value_name = "METHOD")]
-    pub method: Vec<MethodName>,
+    pub method: Vec<NamedMethod>,
     /// Number of training peers [default: 4, in the session that `new` creates for an unknown number].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: Option<u32>,
@@ -197,7 +198,7 @@ impl Options {
 
 /// The estimate for one method.
 struct Planned {
-    name: MethodName,
+    name: NamedMethod,
     manifest: Manifest,
     around: Circumstances,
     plan: Plan,
@@ -224,7 +225,7 @@ impl Planned {
         // The session need not admit slower links than these.
         manifest.slowest_link = slowest.unwrap_or(manifest.slowest_link);
         let misfits = misfits(&manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
-        Ok(Planned { name: settings.method, manifest, around, plan, misfits })
+        Ok(Planned { name: settings.method.into(), manifest, around, plan, misfits })
     }
 }
 
@@ -237,23 +238,26 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         .model(None)
         .map_or(options.model.clone(), |model| model.folder.display().to_string());
     let options = &Options { model, ..options.clone() };
-    let names: Vec<Option<MethodName>> = match &options.method[..] {
+    let names: Vec<Option<NamedMethod>> = match &options.method[..] {
         [] if tuned.is_some() => vec![None],
-        [] => MethodName::general().map(Some).collect(),
+        [] => MethodName::general().map(|name| Some(name.into())).collect(),
         chosen => chosen.iter().copied().map(Some).collect(),
     };
     let limits = Limits { memory: options.memory, disk: options.disk };
-    let decided = |method| forecast::settings(request, tuned, Overrides { method, ..request.overrides });
+    let given = |name: Option<NamedMethod>| {
+        name.map_or(Ok(request.overrides), |name| name.overrides(request.overrides))
+    };
+    let decided = |name| forecast::settings(request, tuned, given(name)?);
     let chosen = options.method.is_empty().then(|| decided(None).ok()).flatten();
-    let estimated = |method| match (method, &chosen) {
+    let estimated = |method: Option<NamedMethod>| match (method, &chosen) {
         (None, Some(chosen)) => Planned::new(chosen, options, limits),
         _ => Planned::new(&decided(method)?, options, limits),
     };
     let (mut planned, mut impossible) = (Vec::new(), Vec::new());
     for name in &names {
         match estimated(*name) {
-            Ok(one) => planned.push(one),
-            Err(error) => impossible.push((name.unwrap_or(MethodName::TernLoCo), error)),
+            Ok(one) => planned.push(Planned { name: name.unwrap_or(one.name), ..one }),
+            Err(error) => impossible.push((name.unwrap_or(MethodName::TernLoCo.into()), error)),
         }
     }
     if planned.is_empty() {
@@ -284,12 +288,12 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     let chosen = chosen.filter(|chosen| chosen.manifest.model.is_of_texts());
     let default = chosen.and_then(|chosen| print_default(&chosen, request, limits, output));
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
-    let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
+    let is_suitable = |name: NamedMethod| !name.preset().is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
         planned.iter().filter(|planned| planned.misfits.is_empty() && is_suitable(planned.name)).collect();
     // A preset's measured loss holds only for its own period, so the rounds that slow links lengthen must not count.
     let presets = fitting.iter().map(|Planned { name, manifest, around, .. }| {
-        let preset = forecast::draft(request, tuned, Overrides { method: Some(*name), ..request.overrides })?;
+        let preset = forecast::draft(request, tuned, given(Some(*name))?)?;
         Ok((name.as_str(), plan(&Manifest { combine: manifest.combine, ..preset }, around)))
     });
     let presets = presets.collect::<Result<Vec<_>, CommandError>>()?;
@@ -310,15 +314,15 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         }
         None => {
             let Planned { name, manifest: first, around, misfits, .. } = &planned[0];
+            let given = given(names[0])?;
             let near = match tuned {
                 Some(tuned) => tuned.nearest(|near| {
-                    let given = Overrides { method: names[0], ..request.overrides };
                     let settings = forecast::settings(request, Some(near), given);
                     settings
                         .and_then(|near| Planned::new(&near, options, limits))
                         .is_ok_and(|near| near.misfits.is_empty())
                 }),
-                None => nearest(first, Some(*name), around, limits)
+                None => nearest(first, Some(name.preset()), around, limits)
                     .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
             };
             Err(CommandError::Failed(format!("{name} does not fit: {}. {near}", misfits.join("; "))))

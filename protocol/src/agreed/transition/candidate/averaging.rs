@@ -98,6 +98,12 @@ impl CandidateJob {
             arrays[0].iter_mut().zip(mean).for_each(|(value, mean)| *value -= mean);
             return Ok(Vec::new());
         }
+        if let Some(own) = self.charter.own_outer_step.as_ref().filter(|_| !contributions.is_empty()) {
+            // An unusable update is left out as in any other session.
+            aggregate::norms(threads, codec, contributions, values)?;
+            own.step(aggregation, codec, contributions, &mut arrays[0]);
+            return Ok(Vec::new());
+        }
         let chunks = manifest.clip.filter(|_| self.charter.features.chunk_clipping);
         let encoding = self.charter.encoding_of(aggregation.slot.stream, aggregation.any_update());
         let (has_gain, has_full_weights) =

@@ -17,7 +17,7 @@ use crate::session::machines::worker::{FAST_SLOT, Samples, Work};
 /// One command trains for about this long, so that a certificate is merged soon after it arrives.
 const CHUNK: Span = Span::millis(100);
 
-/// The largest factor by which unexpected members raise the learning rates.
+/// The largest factor by which unexpected members raise the learning rates, unless the manifest has another.
 const MAX_RETUNING: f32 = 2.0;
 
 /// What the engine should do next.
@@ -293,11 +293,14 @@ impl Training {
             false => [all; 2],
         };
         // The best rate falls with the root of the steps that one member takes in the whole session.
-        let retuning =
-            features.tuned_for.map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(MAX_RETUNING));
-        // A warm-up that follows the progress is shorter by the number of members, and would be too steep for each one's batch.
-        let start = 1.0 / members.max(1.0);
-        let warming = self.charter.manifest.warming_up(self.counted_tokens);
+        let manifest = &self.charter.manifest;
+        let limit = manifest.max_retuning();
+        let retuning = features
+            .tuned_for
+            .map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(limit.unwrap_or(MAX_RETUNING)));
+        // Without that limit the factor starts from one over the members, which suits only a schedule that warms up.
+        let start = if limit.is_some() { 1.0 } else { 1.0 / members.max(1.0) };
+        let warming = manifest.warming_up(self.counted_tokens);
         let retuning = warming.map_or(retuning, |share| start + share * share * (retuning - start));
         retuning * effective.min(features.rate_scaling.map_or(1.0, f32::from))
     }

@@ -267,6 +267,29 @@ fn the_learning_rate_follows_the_contributors_up_to_its_limit() {
     }
 }
 
+#[test]
+fn a_limited_factor_starts_from_the_planned_rate_and_an_earlier_one_from_a_fraction() {
+    for (limit, expected) in
+        [(Some(1.5), [1.0, 1.125, 1.5]), (Some(1.0), [1.0; 3]), (None, [0.25, 0.6875, 2.0])]
+    {
+        let mut manifest = manifest();
+        let mut extensions = manifest.extensions();
+        (extensions.tuned_for, extensions.crowd_warmup, extensions.max_retuning) =
+            (Some(1), Some(0.5), limit);
+        manifest.set_extensions(extensions);
+        manifest.training.budget_tokens = 800;
+        let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
+        let Peer { mut training, state } = Peer::at(charter.clone(), charter.genesis_state());
+        training.set_draws(&[(0, vec![keys()[0]; 4])]);
+        let factors = [0, 200, 400].map(|tokens| {
+            training.counted_tokens = tokens;
+            training.train(u64::MAX, &state);
+            training.rate_factor
+        });
+        assert_eq!(factors, expected);
+    }
+}
+
 /// With one step and two, the weighted mean of the updates has 5/3 of the 3 steps. With seven and ten, it has 149/17 of the 17.
 #[test]
 fn a_slower_member_counts_as_a_fraction_for_the_learning_rate() {

@@ -21,7 +21,7 @@ pub(super) fn senders(charter: &Charter, lengths: impl Iterator<Item = usize>) -
         let gamma = method.kept_in_theta();
         sender.feedback =
             method.feedback().map(|beta| Feedback { residual: Residual::new(length), beta, gamma });
-        sender.keeps_steps = is_trained && charter.features.timed_rounds.is_some() && !method.trains_on();
+        sender.keeps_steps = is_trained && charter.features.keeps_steps;
         // Running statistics may leap.
         sender.check =
             (is_trained && charter.features.recovery && !method.sends_gradients()).then(SelfCheck::default);

@@ -15,8 +15,7 @@ use crate::method::codec::{Codec, CodecError};
 pub(super) struct Sender {
     /// The error feedback, if the method has it.
     pub feedback: Option<Feedback>,
-    /// Whether a merge keeps all steps since the contribution. In a timed round an exchange may last a whole round, and Streaming
-    /// DiLoCo's own merge would discard a share of them.
+    /// Whether a merge keeps all steps since the contribution. Streaming DiLoCo's own merge would discard a share of them.
     pub keeps_steps: bool,
     pub check: Option<SelfCheck>,
     pub buffers: Buffers,
