@@ -222,9 +222,18 @@ LINKS_AND_LIMITS = {
     "limits/bandwidth": limit("bandwidth"),
 }
 
+STYLES = ROOT / "python/benchmarks/styles/run.py"
 SITES_AND_SCRIPTS = {
     "sites/calibration": Part("Risks with noise are calibrated.", partial(checks.sites, "--private", "--seeds=1")),
     "skew": Part("Scripts whose sites have different classes reach their published accuracies.", checks.skew),
+    "scripts/gains": Part(
+        "In six styles of script, four simulated peers beat one process at equal steps per peer.",
+        partial(run, "python3", STYLES, "gains", figures=[r"^(\w+): four peers {peers}, one process {alone}"]),
+    ),
+    "scripts/baselines": Part(
+        "`diloco` and `synchronous` agree with plain PyTorch, within the noise between seeds.",
+        partial(run, "python3", STYLES, "baselines", figures=[r"^(\w+): loss .* apart {apart}, noise {noise}"]),
+    ),
     "python": Part("The slower Python examples work.", checks.python_examples, minutes=18),
     "torchft": Part("Driftless and torchft have their published traffic and losses.", engines.torchft, "root ip tc"),
 }
