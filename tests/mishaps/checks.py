@@ -42,7 +42,7 @@ async def take_part(nodes: list[Node], times: int, occasion: str) -> None:
 
 async def all_are_counted(session: Session, healed: float) -> None:
     """Each member is counted in nine of ten consecutive rounds, which begin in time."""
-    if not session.kind.has_rounds:
+    if not session.plan.all_keep_pace:
         return
     first = last = await session.creator.field("height")
     while True:

@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 SSDP_GROUP, SSDP_PORT, HTTP_PORT = "239.255.255.250", 1900, 5000
 ACCESS_POINT = "192.168.1.254"
 # UPnP's error codes.
-INVALID_ARGUMENTS, FAILED, NOT_AUTHORIZED, CONFLICT = 402, 501, 606, 718
+INVALID_ARGUMENTS, FAILED, NOT_AUTHORIZED, NO_ENTRY, CONFLICT = 402, 501, 606, 713, 718
 ARGUMENTS = "RemoteHost ExternalPort Protocol InternalPort InternalClient Enabled PortMappingDescription LeaseDuration"
 
 # The inner address and port of each protocol and outer port.
@@ -34,8 +34,8 @@ def description(paths: list[str]) -> str:
 
 def schema() -> str:
     def action(name: str, arguments: list[str]) -> str:
-        listed = (tag("argument", tag("name", f"New{one}"), tag("direction", "in")) for one in arguments)
-        return tag("action", tag("name", name), tag("argumentList", *listed))
+        inputs = (tag("argument", tag("name", f"New{one}"), tag("direction", "in")) for one in arguments)
+        return tag("action", tag("name", name), tag("argumentList", *inputs))
 
     names = ARGUMENTS.split()
     return tag("scpd", tag("actionList", action("AddPortMapping", names), action("DeletePortMapping", names[:3])))
@@ -44,6 +44,15 @@ def schema() -> str:
 def public_address() -> str:
     (device,) = json.loads(subprocess.check_output(["ip", "-json", "-4", "address", "show", "dev", "eth0"]))
     return str(device["addr_info"][0]["local"])
+
+
+def listed(index: int) -> str:
+    """The fields of a mapping, or nothing after the last one."""
+    if index >= len(mappings):
+        return ""
+    (protocol, outer), (host, inner) = list(mappings.items())[index]
+    values = ["", outer, protocol.upper(), inner, host, "1", "", "0"]
+    return "".join(tag(f"New{name}", value) for name, value in zip(ARGUMENTS.split(), values, strict=True))
 
 
 def change_mapping(fault: str, client: str, values: dict[str, str]) -> int | None:
@@ -82,11 +91,13 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         request = self.rfile.read(int(self.headers["Content-Length"])).decode()
         action, is_online = self.headers["SOAPAction"].strip('"').partition("#")[2], self.path == "/online"
-        error, content = None, ""
+        error, content, values = None, "", dict(re.findall(r"<New(\w+)>([^<]*)", request))
         if action == "GetExternalIPAddress":
             content = tag("NewExternalIPAddress", public_address() if is_online else "0.0.0.0")
+        elif action == "GetGenericPortMappingEntry":
+            content = listed(int(values["PortMappingIndex"]))
+            error = None if content else NO_ENTRY
         else:
-            values = dict(re.findall(r"<New(\w+)>([^<]*)", request))
             error = change_mapping(sys.argv[1], self.client_address[0], values) if is_online else FAILED
         failure = tag("UPnPError", tag("errorCode", str(error)), tag("errorDescription", "refused"))
         body = tag("Fault", tag("detail", failure)) if error else tag(f"{action}Response", content)

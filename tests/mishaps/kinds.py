@@ -46,11 +46,6 @@ class Kind:
         return "--stop-at" not in self.flags
 
     @property
-    def has_rounds(self) -> bool:
-        """Whether all members contribute to the same rounds."""
-        return "--method=fedcompass" not in self.flags
-
-    @property
     def is_private(self) -> bool:
         return "--private" in self.flags
 

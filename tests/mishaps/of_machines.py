@@ -142,7 +142,16 @@ async def lan(session: Session, node: Node, mishap: Mishap) -> None:
 
 
 async def ipv6(session: Session, node: Node, mishap: Mishap) -> None:
+    """A firewall opens only for the address that the creator dials from, so later joiners need a new invitation."""
+
+    async def invite_again() -> None:
+        async with node.busy:
+            await asyncio.sleep(1)
+            await session.invite_all()
+
     node.home.renumber_ipv6()
+    if node is session.creator:
+        session.tasks.create_task(invite_again())
 
 
 async def reboot(session: Session, node: Node, mishap: Mishap) -> None:

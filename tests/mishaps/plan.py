@@ -64,6 +64,11 @@ class Plan:
     creators_move: str | None = None
 
     @property
+    def all_keep_pace(self) -> bool:
+        """Whether each round should count all members. The work of a slower one may span several rounds."""
+        return len({machine.step for machine in self.machines}) == 1 and "fedcompass" not in self.kind.flags
+
+    @property
     def needs_replies(self) -> bool:
         return self.layout in ("replies", "ipv6")
 
@@ -152,6 +157,8 @@ def vary_homes(draw: random.Random, plan: Plan, seconds: float) -> Plan:
 
     moves = {"public": ["address", None, None], "upnp": ["address", "lan", None]}.get(plan.layout, [None])
     plan = replace(plan, machines=[*map(vary, plan.machines)], creators_move=draw.choice(moves))
+    if plan.layout != "public" or draw.random() < 0.5:
+        plan = replace(plan, machines=[replace(machine, step=plan.kind.step) for machine in plan.machines])
     possible = [(name, node) for name in OF_A_HOME for node in range(len(plan.machines)) if plan.allows(name, node)]
     more = [
         Mishap(round(draw.uniform(0, seconds), 1), name, node, min(draw.choice([2, 14, 25]), seconds / 2), 0)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -50,15 +51,20 @@ class Session:
         if self.plan.layout == "relay":
             await self.start_relay()
         await self.creator.start(f"new mishaps {await self._flags_of_new(seed)} {self._own_flags(self.creator)}")
-        for node in {self._role(node): node for node in self.nodes[1:]}.values():
-            await self.invite(node)
+        await self.invite_all()
         if not self.kind.is_script:
             self.untrained_loss = await self.loss(self.creator, "--height=0")
 
-    async def invite(self, node: Node) -> None:
-        """Replaces the invitation for the role of this node."""
-        (answer,) = await self.creator.ask(f"invite --role={self._role(node)}")
-        Path(f"{self._role(node)}.invitation").write_text(answer["invitation"])
+    async def invite_all(self) -> None:
+        for node in {self._role(node): node for node in self.nodes[1:]}.values():
+            await until("the creator can invite", functools.partial(self.invite, node), 2)
+
+    async def invite(self, node: Node) -> bool:
+        """Replaces the invitation for the role of this node, unless the creator's disk is full."""
+        answers = await self.order(self.creator, f"invite --role={self._role(node)}")
+        for answer in answers:
+            Path(f"{self._role(node)}.invitation").write_text(answer["invitation"])
+        return bool(answers)
 
     def new_friend(self) -> Node:
         """One more machine, behind the layout's worst router. It trains unless that takes its own data or a script."""

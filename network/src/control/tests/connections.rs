@@ -184,9 +184,9 @@ async fn a_peer_that_has_lost_its_connection_first_learns_the_topics_again() {
         () = a.subscribed(b.key()) => {}
         _ = tokio::io::copy_bidirectional(&mut near, &mut far) => panic!("the connection has ended"),
     }
-    drop(near);
+    drop((near, wire));
     a.disconnected(b.key()).await;
-    a.control.dial(b.quic(), Some(b.key()));
+    a.control.dial(b.quic(), None);
     let is_new = |event| matches!(event, ControlEvent::Identified { observed, .. } if observed.to_string().contains("quic"));
     b.next(|event| is_new(event).then_some(())).await;
     drop(far);

@@ -15,8 +15,9 @@ use driftless_runtime::session::node::{Node, SessionControl};
 /// How long a peer may take to look for later blocks, and how long the new voters may take after that.
 const WAIT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
-/// How often a reset is signed anew, because the present voter has certified a block before it has heard of it.
+/// How often the reset for `change --voter` is signed.
 const ATTEMPTS: usize = 8;
+const UNCERTIFIED: &str = "the reset is signed, but the new voters have not certified it; `driftless status` shows what the session waits for";
 
 /// The generation of the voters, and the height.
 fn position(roster: &Roster) -> (u32, u64) {
@@ -25,20 +26,24 @@ fn position(roster: &Roster) -> (u32, u64) {
 
 /// Resets the committee to these voters or, without any, to reachable ones.
 pub(super) async fn reset(running: SessionControl, voters: Vec<PeerKey>) -> Result<(), String> {
-    let chosen = (!voters.is_empty()).then_some(voters);
+    let (before, _) = sign(&running, &(!voters.is_empty()).then_some(voters)).await?;
+    let is_made = running.reaches(WAIT, |roster| position(roster).0 > before).await;
+    if is_made { Ok(()) } else { Err(UNCERTIFIED.into()) }
+}
+
+/// Resets a committee that goes on certifying blocks. Each of those that crosses the reset makes it void.
+async fn reset_running(running: &SessionControl, voter: PeerKey) -> Result<(), String> {
     for _ in 0..ATTEMPTS {
-        let before = sign(&running, &chosen).await?;
-        if !running.reaches(WAIT, |roster| position(roster) != before).await {
-            break;
-        }
-        // The roster may have lacked a block that came before the reset.
-        let is_made = |roster: &Roster| position(roster).0 > before.0;
-        running.reaches(WAIT / 4, |roster| is_made(roster) || position(roster).1 > before.1 + 1).await;
-        if is_made(&running.roster()) {
-            return Ok(());
+        let (generation, height) = sign(running, &Some(vec![voter])).await?;
+        // The roster may have lacked one block that came before the reset.
+        running.reaches(WAIT, |roster| position(roster) > (generation, height + 1)).await;
+        match position(&running.roster()) {
+            (now, _) if now > generation => return Ok(()),
+            (_, now) if now == height => break,
+            _ => {}
         }
     }
-    Err("the reset is signed, but the new voters have not certified it; `driftless status` shows what the session waits for".into())
+    Err(UNCERTIFIED.into())
 }
 
 /// Has the session sign a reset, and returns its position before that.
@@ -95,7 +100,7 @@ pub(super) async fn hand_vote(
     if !refusal.is_empty() {
         return Err(format!("nothing was changed: {refusal}"));
     }
-    reset(running, vec![voter]).await?;
+    reset_running(&running, voter).await?;
     Ok(vec![json!({ "session": short(charter.session), "command": Verb::Change, "voter": voter })])
 }
 

@@ -46,9 +46,13 @@ fn a_relay_is_advised_only_without_upnp_kept_ports_or_shared_ipv6() {
             "{invitation:?}"
         );
     }
-    for address in ["/ip4/127.0.0.1/tcp/7", "/ip4/203.0.113.9/tcp/7/p2p-circuit"] {
-        assert_eq!(NextStep::between(&homes()[0], &[address.into()]), None);
-    }
+    let [local, relayed, direct] =
+        ["/ip4/127.0.0.1/tcp/7", "/ip4/203.0.113.9/tcp/7/p2p-circuit", "/ip4/203.0.113.8/udp/7/quic-v1"]
+            .map(String::from);
+    assert_eq!(NextStep::between(&homes()[0], &[local]), None);
+    let invitation = [relayed, direct];
+    assert_eq!(NextStep::between(&homes()[2], &invitation[..1]), None);
+    assert_eq!(NextStep::between(&homes()[2], &invitation), Some(Reply), "the relay does not answer");
 }
 
 #[test]

@@ -84,6 +84,9 @@ impl Verdict {
             )
         } else if let Some(ip) = exposure.public_ipv4() {
             format!("anyone can reach this node at {ip}, unless a firewall blocks it")
+        } else if exposure.has_relay() && !self.has_bootstrap {
+            "joiners can reach this node through a peer that relays for it. If that does not answer, `join` names the next step"
+                .into()
         } else if exposure.has_relay() {
             "anyone can reach this node through a relay. If either side's NAT changes ports, that must be a bootstrap node \
              with --relay"

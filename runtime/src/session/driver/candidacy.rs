@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use driftless_network::blobs::Route;
-use driftless_network::control::{ip_of, is_relayed};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::membership::{ControlPage, Member};
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::extended::ExtendedMessage;
 use tokio::time::Instant;
@@ -79,11 +78,10 @@ impl Driver {
         Some(format!("it has no direct connection with {}{more}. {remedy}", unreached.first()?.short()))
     }
 
-    /// Whether the peers that are not connected could dial this one too: it has a public address, or the session uses none.
+    /// Whether the peers that are not connected could dial this one too: it has an open port, or the session uses no public IPv4 address.
     fn is_open_to_all(&self) -> bool {
         let is_outside = |ip: IpAddr| ip.is_ipv4() && is_public(ip);
-        let listening = self.parts.control.listen_addresses();
-        listening.iter().filter(|address| !is_relayed(address)).filter_map(ip_of).any(is_outside)
+        (self.parts.is_open)()
             || !self.addresses.greeted().iter().filter_map(|peer| self.addresses.seen(peer)).any(is_outside)
     }
 
@@ -91,13 +89,14 @@ impl Driver {
     pub(super) fn unreached(&self) -> ExtendedMessage {
         let (me, routes) = (self.parts.control.key(), self.parts.plane.routes());
         let lacks_path = |member: &PeerKey| *member != me && !routes.contains_key(member);
-        let members = active_members(&self.session.state().control).filter(lacks_path);
+        let members = self.session.state().control.members.iter().filter(|member| is_active(member));
+        let members = members.map(|member| member.key).filter(lacks_path);
         ExtendedMessage::Unreached(members.take(ExtendedMessage::MAX_UNREACHED).collect())
     }
 }
 
 /// The peers to which a voter needs a direct path, and `me` has none: the voters that are present and, unless it `is_open` to all,
-/// the active members, any of which may be seated in the same block.
+/// the other candidates and the active members, any of which may be seated in the same block.
 fn without_direct_path(
     control: &ControlPage,
     me: PeerKey,
@@ -107,13 +106,42 @@ fn without_direct_path(
     let seats = control.seats.iter().zip(&control.attendance);
     let voters =
         seats.filter(|(_, attendance)| !attendance.vacant && attendance.missed == 0).map(|(key, _)| *key);
-    let others = active_members(control).filter(|key| !is_open && !control.seats.contains(key));
+    let others =
+        control.members.iter().filter(|member| member.stands || is_active(member)).map(|member| member.key);
+    let others = others.filter(|key| !is_open && !control.seats.contains(key));
     voters.chain(others).filter(|key| *key != me && routes.get(key) != Some(&Route::Direct)).collect()
 }
 
-fn active_members(control: &ControlPage) -> impl Iterator<Item = PeerKey> {
-    let members = control.members.iter();
-    let active =
-        members.filter(|member| member.counted == 0 || member.recent.trailing_zeros() < RECENT_SLOTS);
-    active.map(|member| member.key)
+fn is_active(member: &Member) -> bool {
+    member.counted == 0 || member.recent.trailing_zeros() < RECENT_SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use driftless_protocol::agreed::membership::LeaseRules;
+
+    use super::*;
+
+    #[test]
+    fn a_candidate_behind_nat_needs_direct_paths_to_all_that_it_could_be_seated_with() {
+        let [voter, absent_voter, me, active, idle, idle_candidate] =
+            [1, 2, 3, 4, 5, 6].map(|n| PeerKey([n; 32]));
+        let leases = LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 };
+        let mut control = ControlPage::genesis(1, vec![voter, absent_voter], leases);
+        control.attendance[1].missed = 1;
+        let member = |key, recent, stands| {
+            let (joined, speed, stood, missed, leases) = Default::default();
+            Member { key, counted: 9, recent, stands, joined, speed, stood, missed, leases }
+        };
+        control.members = vec![
+            member(me, 1, true),
+            member(active, 0b10, false),
+            member(idle, 0b100, false),
+            member(idle_candidate, 0, true),
+        ];
+        let lacks = |is_open, route| without_direct_path(&control, me, is_open, &[(voter, route)].into());
+        assert_eq!(lacks(true, Route::Direct), []);
+        assert_eq!(lacks(true, Route::Relayed), [voter]);
+        assert_eq!(lacks(false, Route::Direct), [active, idle_candidate]);
+    }
 }

@@ -139,6 +139,8 @@ pub(crate) struct Parts {
     pub admittance: Option<Admittance>,
     /// Whether to be a candidate while this peer has the connections for that.
     pub stand: bool,
+    /// Returns whether any peer can dial this one.
+    pub is_open: Box<dyn Fn() -> bool + Send + Sync>,
     /// Where connected peers listen.
     pub neighbours: Neighbours,
     /// The height and the block that the invitation names, until the chain is known to have it.

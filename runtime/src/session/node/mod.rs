@@ -351,6 +351,10 @@ impl Node {
                     .or(options.ticket)
                     .map(|ticket| ticket.admit(id, self.key())),
                 stand: options.stand,
+                is_open: {
+                    let node = self.clone();
+                    Box::new(move || node.has_open_port())
+                },
                 threads: options.compute.threads,
                 neighbours: {
                     let router = inner.router.clone();

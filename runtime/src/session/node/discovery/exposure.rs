@@ -108,6 +108,13 @@ impl Node {
         self.with_forwarding(|task| *task.answer.borrow()).unwrap_or_default()
     }
 
+    /// Whether any peer can dial this one. That some peer has done so proves nothing, since it may have punched a hole.
+    pub(crate) fn has_open_port(&self) -> bool {
+        self.router_answer().is_open()
+            || self.inner.advertise.iter().any(|address| Reach::of(address) == Reach::World)
+            || listen::default_route_sources().into_iter().any(|ip| ip.is_ipv4() && listen::is_public(ip))
+    }
+
     fn with_forwarding<T>(&self, read: impl FnOnce(&Task) -> T) -> Option<T> {
         self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
     }

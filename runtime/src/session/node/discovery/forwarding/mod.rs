@@ -32,8 +32,6 @@ const CHECK: Duration = Duration::from_secs(60);
 const REQUEST: Duration = Duration::from_secs(6);
 /// If a router that has opened the ports fails, the waits double from this to [`CHECK`]. An answer of this age is still fresh.
 const SOON: Duration = Duration::from_secs(4);
-/// Retry interval if no router has ever opened them.
-const AGAIN: Duration = Duration::from_secs(600);
 /// How long the first search for a UPnP router takes, which may delay its answer by three seconds. A user may be waiting, so a
 /// longer search follows only after the failure has been reported.
 const FIRST_SEARCH: Duration = Duration::from_secs(4);
@@ -82,7 +80,7 @@ struct Wanted {
     /// The control plane's addresses at `own`.
     listening: BTreeSet<Multiaddr>,
     data: BTreeSet<u16>,
-    /// Where peers see this one, unless that is the address of the present mappings.
+    /// Where peers see this one, unless the router has had that address.
     seen: Option<IpAddr>,
     /// The loss of all peers may mean that the router has restarted.
     is_alone: bool,
@@ -98,6 +96,8 @@ pub(crate) struct Forwarding {
     mappings: Mappings,
     /// The forwarded addresses that the control plane knows.
     announced: Vec<Multiaddr>,
+    /// The public addresses that the router has had. A connection that has survived their change still reports an old one.
+    externals: BTreeSet<IpAddr>,
     when: When,
     answer: watch::Sender<RouterAnswer>,
     refusal: watch::Sender<Option<String>>,
@@ -191,6 +191,7 @@ impl Forwarding {
             data,
             mappings,
             announced: Vec::new(),
+            externals: BTreeSet::new(),
             when,
             answer: sender,
             refusal: refuse,
@@ -243,7 +244,7 @@ impl Forwarding {
             .collect();
         let observed = self.router.observed();
         let is_alone = observed.is_empty();
-        let is_confirmed = self.announced.iter().filter_map(ip_of).any(|ip| observed.contains(&ip));
+        let is_confirmed = !observed.is_disjoint(&self.externals);
         let seen = observed.into_iter().find(|ip| ip.is_ipv4() && is_public(*ip) && !is_confirmed);
         let is_due = !listening.is_empty() && (self.when == When::Now || seen.is_some());
         is_due.then(|| Wanted { own, listening, data: self.data.borrow().clone(), seen, is_alone })
@@ -266,6 +267,7 @@ impl Forwarding {
                 let data = data.iter().map(|port| (*port, outer((PortMappingProtocol::UDP, *port))));
                 self.data_ports.set_forwarded(data.collect());
                 self.announce(addresses);
+                self.externals.insert(external);
                 self.retry = Some(SOON);
                 self.refusal.send_replace(None);
                 // NAT-PMP takes two requests for each port.
@@ -288,7 +290,7 @@ impl Forwarding {
                     _ => RouterAnswer::Refused,
                 };
                 let retry = self.retry.as_mut().map(|retry| std::mem::replace(retry, CHECK.min(*retry * 2)));
-                (answer, retry.unwrap_or(if is_first { Duration::ZERO } else { AGAIN }))
+                (answer, retry.unwrap_or(if is_first { Duration::ZERO } else { CHECK }))
             }
         };
         // The control plane takes commands in order, so it lists the new addresses once it has answered this one.

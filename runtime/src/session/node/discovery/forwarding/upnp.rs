@@ -14,6 +14,8 @@ use super::{LEASE, Port, Refusal, check_external, services};
 
 /// With this error, some routers refuse a lease that is not permanent.
 const INVALID_ARGUMENTS: u16 = 402;
+/// The most entries of a router's list of mappings that are read.
+const MAX_LISTED: u32 = 128;
 
 /// A router that answers UPnP requests.
 #[derive(Clone)]
@@ -97,12 +99,14 @@ impl Router {
     /// new lease. Some routers refuse to repeat a mapping, which shows that it is still there, and then only a removal renews it.
     pub async fn map(&mut self, port: Port, to: SocketAddr, held: Held) -> Result<bool, Refusal> {
         let mut added = self.add(port, to).await?;
-        match (&added, held) {
-            (Err(AddPortError::PortInUse), Held::Recently) => return Ok(false),
-            (Err(AddPortError::PortInUse), Held::Expiring) if self.unmap(port).await => {
-                added = self.add(port, to).await?
+        if let Err(AddPortError::PortInUse) = added {
+            if held == Held::Recently {
+                return Ok(false);
             }
-            _ => {}
+            // A process that was killed has left its mappings behind.
+            if (held == Held::Expiring || self.leads_to(port, to).await) && self.unmap(port).await {
+                added = self.add(port, to).await?;
+            }
         }
         match added {
             Ok(()) => Ok(true),
@@ -115,6 +119,18 @@ impl Router {
             }
             Err(error) => Err(Refusal::Port { port: port.1, reason: error.to_string() }),
         }
+    }
+
+    /// Whether the router lists a mapping of this outer port that leads `to` this machine.
+    async fn leads_to(&self, port: Port, to: SocketAddr) -> bool {
+        for index in 0..MAX_LISTED {
+            let listed = timeout(self.limit, self.gateway.get_generic_port_mapping_entry(index)).await;
+            let Ok(Ok(entry)) = listed else { break };
+            if (entry.protocol, entry.external_port) == port {
+                return (entry.internal_client, entry.internal_port) == (to.ip().to_string(), to.port());
+            }
+        }
+        false
     }
 
     async fn add(

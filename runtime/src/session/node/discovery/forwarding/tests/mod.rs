@@ -114,7 +114,11 @@ async fn a_router_that_does_not_answer_keeps_its_mappings() {
 #[tokio::test]
 async fn a_port_that_another_machine_has_is_left_to_it_and_another_outer_port_is_kept() {
     let router = MockRouter::start(Upnp::NoRepeats, Pcp::Refuses).await;
-    update(&mut node(&router), &PORTS).await.unwrap();
+    // The second time, that machine's process has been killed and started again.
+    for _ in 0..2 {
+        node(&router).update([127, 0, 0, 2].into(), None, &PORTS).await.unwrap();
+        assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001", "UDP 4002"]);
+    }
     let mut second = node(&router);
     update(&mut second, &PORTS).await.unwrap();
     let outer = PORTS.map(|port| second.outer(port).unwrap());

@@ -41,7 +41,7 @@ pub(super) enum Pcp {
     OnlyNatPmp,
 }
 
-/// The mappings by protocol and port, each with its nonce.
+/// The mappings by protocol and port, each with its nonce or, from UPnP, its inner address and port.
 type Table = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 /// It runs as long as the test's runtime.
@@ -188,6 +188,20 @@ fn action(request: &str, upnp: Upnp, table: &Table) -> Result<String, u16> {
         let address = format!("<NewExternalIPAddress>{external}</NewExternalIPAddress>");
         return Ok(format!("<GetExternalIPAddressResponse>{address}</GetExternalIPAddressResponse>"));
     }
+    if let Some(index) = argument("NewPortMappingIndex") {
+        let table = table.lock().unwrap();
+        let (key, to) = table.iter().nth(index.parse().unwrap()).ok_or(713_u16)?;
+        let values = format!("{key} {} 1 0 - ", String::from_utf8_lossy(to));
+        let names = "Protocol ExternalPort InternalClient InternalPort Enabled LeaseDuration PortMappingDescription RemoteHost";
+        let fields = names
+            .split(' ')
+            .zip(values.split(' '))
+            .map(|(name, value)| format!("<New{name}>{value}</New{name}>"));
+        let fields: String = fields.collect();
+        return Ok(format!(
+            "<GetGenericPortMappingEntryResponse>{fields}</GetGenericPortMappingEntryResponse>"
+        ));
+    }
     let (protocol, port) = argument("NewProtocol").zip(argument("NewExternalPort")).ok_or(401_u16)?;
     let key = format!("{protocol} {port}");
     if is("DeletePortMapping") {
@@ -200,7 +214,8 @@ fn action(request: &str, upnp: Upnp, table: &Table) -> Result<String, u16> {
         Upnp::NoRepeats if table.lock().unwrap().contains_key(&key) => Err(718),
         Upnp::Refuses(refused) if refused.to_string() == port => Err(606),
         _ => {
-            table.lock().unwrap().insert(key, Vec::new());
+            let to = ["NewInternalClient", "NewInternalPort"].map(|name| argument(name).unwrap()).join(" ");
+            table.lock().unwrap().insert(key, to.into_bytes());
             Ok("<AddPortMappingResponse/>".into())
         }
     }
@@ -222,9 +237,10 @@ fn description(upnp: Upnp) -> String {
 }
 
 fn schema() -> String {
-    let arguments = ["NewExternalPort", "NewProtocol", "NewLeaseDuration"]
-        .map(|name| format!("<argument><name>{name}</name><direction>in</direction></argument>"))
-        .concat();
+    let arguments =
+        ["NewExternalPort", "NewProtocol", "NewLeaseDuration", "NewInternalClient", "NewInternalPort"]
+            .map(|name| format!("<argument><name>{name}</name><direction>in</direction></argument>"))
+            .concat();
     let actions = ["AddPortMapping", "DeletePortMapping"]
         .map(|name| format!("<action><name>{name}</name><argumentList>{arguments}</argumentList></action>"));
     format!("<scpd><actionList>{}</actionList></scpd>", actions.concat())
