@@ -41,7 +41,7 @@ const TASKS: &[(&str, &[(&str, &str)])] = &[
             ("change", "Change the end, learning rate or period for all members"),
             ("pause", "Pause training"),
             ("resume", "Resume training after a pause"),
-            ("finish", "Finish the current slot, then leave"),
+            ("finish", "Finish the current round, then leave"),
             ("leave", "Leave a session immediately"),
             ("remove", "Delete a session's folder"),
             ("serve", "Stay online so that members can fetch the final model"),

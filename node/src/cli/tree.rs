@@ -102,7 +102,7 @@ pub(super) enum Command {
     #[command(after_help = "Example: driftless pause")]
     Pause(sessions::PauseOptions),
     Resume(ResumeArguments),
-    /// Finish the current slot, then leave the session.
+    /// Finish the current round, then leave the session.
     #[command(after_help = "Example: driftless finish 1f3a")]
     Finish(EndArguments),
     /// Leave the session immediately. Its folder is kept.

@@ -99,7 +99,7 @@ pub(crate) fn check_share(
         .map_or(String::new(), |factor| format!(" on average (a quarter of them {factor} times as fast)"));
     let note = format!(
         "plan: with {contributors} peers at {up} up, {down} down{voters} and {}{:.2} steps per second{spread}, about {:.0}% of their compute \
-         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot, {} voters){}",
+         is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per round, {} voters){}",
         if peers.has_speed() { "" } else { "an assumed " },
         around.steps_per_second,
         100.0 * share,
@@ -163,7 +163,7 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
     }
     if let Some(fast) = worth_with_fast_voters(settings).filter(|fast| *fast > 1.1 * worth.machines) {
         text += &format!(
-            ". If {} candidates have lines of {}, they are elected and raise that factor to {:.1}",
+            ". If {} candidates have links of {}, they are elected and raise that factor to {:.1}",
             around.peers.voters,
             fibre(),
             fast / lead
@@ -182,7 +182,7 @@ pub(super) fn brief_worth(settings: &Settings, request: &Request) -> Option<Stri
     let basis = if worth.is_extrapolated { " (extrapolated)" } else { "" };
     (peers > 1).then(|| {
         format!(
-            "{peers} peers are worth about {:.1} machines{basis}{}",
+            "{peers} peers give a speedup of about {:.1}{basis}{}",
             worth.machines,
             advice(settings, request)
         )

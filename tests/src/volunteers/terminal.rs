@@ -37,7 +37,7 @@ fn the_start_of_the_tutorial_is_short_and_plan_has_the_rest() {
         "reach: ",
         "invited",
         "ends after 4.02M tokens",
-        "2 peers are worth",
+        "2 peers give a speedup",
         "one more member",
     ];
     let is_whole = |text: &String| phrases.iter().all(|phrase| text.contains(phrase));

@@ -28,7 +28,7 @@ use driftless_runtime::engine::device::Device;
 #[doc(hidden)]
 pub use crate::cli::released::BenchArguments;
 
-/// Benchmark this machine: training throughput by default, or data transfer or slot latency.
+/// Benchmark this machine: training throughput by default, or data transfer or the latency of a round.
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  driftless bench --model gpt:tiny --threads 2 --json\n  \
                         driftless bench --device gpu --model gpt:gpt2\n  \
@@ -91,7 +91,7 @@ pub enum BenchCommand {
     /// Compare the data plane's throughput with plain QUIC, between two processes on loopback.
     #[command(after_help = "Example: driftless bench blobs --size 64MiB --cap 10Mbit")]
     Blobs(BenchBlobsArguments),
-    /// Measure the latency of one slot (one exchange of updates) for a model of 1M float32 parameters, with
+    /// Measure the latency of one round (one exchange of updates) for a model of 1M float32 parameters, with
     /// almost no training.
     #[command(after_help = "Example: driftless bench slot --json")]
     Slot(BenchSlotArguments),
@@ -117,7 +117,7 @@ pub struct BenchSlotArguments {
     /// Number of peers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub peers: u16,
-    /// Number of slots to measure.
+    /// Number of rounds to measure.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub slots: u32,
 }

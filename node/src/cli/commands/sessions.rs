@@ -112,7 +112,7 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         Verb::Pause => "pauses training; this peer still follows the session and votes",
         Verb::Resume => "resumes training",
         Verb::Vote => "takes part again from the next block on",
-        Verb::Finish => "will finish the current slot, then this peer leaves",
+        Verb::Finish => "will finish the current round, then this peer leaves",
         Verb::Leave => "is being left; its folder is kept",
         Verb::Reset => "goes on with new voters",
         Verb::Stop => "is stopping",

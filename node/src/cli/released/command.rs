@@ -74,7 +74,7 @@ pub enum Command {
     /// Pause training.
     Pause(SessionArgument),
     Resume(ResumeArguments),
-    /// Finish the current slot, then leave the session.
+    /// Finish the current round, then leave the session.
     Finish(EndArguments),
     /// Leave the session immediately.
     Leave(EndArguments),

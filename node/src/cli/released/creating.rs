@@ -91,10 +91,10 @@ pub struct NewArguments {
     /// and fedcompass only).
     #[arg(long, value_name = "MU", conflicts_with = "manifest")]
     pub proximal: Option<f32>,
-    /// How the updates of a slot are aggregated.
+    /// How the updates of a round are aggregated.
     #[arg(long = "aggregation", alias = "combine", value_name = "RULE", conflicts_with = "manifest")]
     pub combine: Option<Combine>,
-    /// Whether a slot waits for all selected peers (uniform), or closes soon after half of them have contributed and counts
+    /// Whether a round waits for all selected peers (uniform), or closes soon after half of them have contributed and counts
     /// the stragglers later (decoupled).
     #[arg(long, value_enum, conflicts_with = "manifest")]
     pub pacing: Option<PacingName>,

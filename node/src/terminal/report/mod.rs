@@ -352,7 +352,7 @@ pub fn reason(waiting: Waiting, wait: &Wait) -> String {
 pub fn waiting_for(waiting: Waiting) -> &'static str {
     match waiting {
         Waiting::No => "nothing",
-        Waiting::Certificate => "the certificate of the slot in flight",
+        Waiting::Certificate => "the certificate of the current round",
         Waiting::Turn => "membership, a lease, or to be drawn",
         Waiting::Paused => "paused by its user: `driftless resume` goes on",
         Waiting::Stopped => "the loss or the parameters are not finite",

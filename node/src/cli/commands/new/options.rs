@@ -90,13 +90,13 @@ pub(crate) struct Options {
     /// as ternary-336, sign, top-64/4096-stat2 and rand-1/64.
     #[arg(help_heading = "Training", long, value_name = "CODEC")]
     pub codec: Option<Codec>,
-    /// How the updates of a slot are aggregated: mean, encoded-mean or encoded-mean-CODEC (the voters compress the
+    /// How the updates of a round are aggregated: mean, encoded-mean or encoded-mean-CODEC (the voters compress the
     /// mean, and the other peers download only that), radial-directional, median, or trimmed-mean-0.1 (drops
     /// 10% at each end). The last two are Byzantine-robust and need named voters. fedavg and fedcompass also
     /// accept FedHyper's adaptive learning rates: fedhyper-g, -sl, -cl or -g-cl.
     #[arg(help_heading = "Training", long = "aggregation", alias = "combine", value_name = "RULE")]
     pub combine: Option<Combine>,
-    /// Whether a slot waits for all selected peers (uniform), or closes soon after half of them have
+    /// Whether a round waits for all selected peers (uniform), or closes soon after half of them have
     /// contributed and counts the stragglers later (decoupled) [default: rounds by time or else uniform, or the setting of the
     /// session given with --from].
     #[arg(help_heading = "Training", long, value_enum)]
@@ -310,10 +310,10 @@ pub(crate) struct TableFlags {
     pub start_with: Option<u16>,
 }
 
-/// Whether a slot waits for stragglers.
+/// Whether a round waits for stragglers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PacingName {
-    /// All peers take the same number of steps, and each slot waits for all of them.
+    /// All peers take the same number of steps, and each round waits for all of them.
     Uniform,
     /// Slots close without waiting for stragglers.
     Decoupled,

@@ -261,7 +261,7 @@ impl Scene {
                 "this peer has trained on all the samples assigned to it",
                 &["the next block assigns new ones"],
             ),
-            Obstacle::Leaving => say(Matter::Leaving, true, "finishing the current slot, then leaving", &[]),
+            Obstacle::Leaving => say(Matter::Leaving, true, "finishing the current round, then leaving", &[]),
             Obstacle::Plain(waiting) => plain(*waiting, say),
         }
     }
