@@ -89,6 +89,12 @@ def test_the_rate_factor_is_the_applied_one_and_is_reported_unless_it_is_off(loo
     assert peer["applied"] == pytest.approx(peer["factors"], abs=1e-3)
 
 
+def test_the_pages_of_a_script_call_samples_samples(loops):
+    folder = loops["batches"][0]["folder"]
+    for page in (folder / "report.html", folder.parent / "index.html"):
+        assert "counted samples" in page.read_text() and "counted tokens" not in page.read_text().lower()
+
+
 class FirstHundred(RandomSampler):
     def __iter__(self):
         return iter(torch.randperm(100).tolist())

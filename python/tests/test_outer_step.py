@@ -60,22 +60,23 @@ def test_it_is_called_once_a_round_with_a_script_a_compressor_and_faults(tmp_pat
         script = {{ file = '{PYTHON / "tests/simulated_loop.py"}', arguments = ["batches"] }}
         compressor.function = "own.py:halve"
         outer = {{ function = "own.py:median", options.log = "calls.jsonl" }}
-        sweep.seed = [1]
     """
-    (run,) = sweep(tmp_path, SITES.replace('"9s", down = "1s"', '"2s", down = "2s"') + tables)
+    (tmp_path / "a.toml").write_text(SITES.replace('"9s", down = "1s"', '"2s", down = "2s"') + tables)
+    run = json.loads(simulator(tmp_path, "run", "a.toml", "--json").stdout)
     assert run["error"] is None and run["replicas_identical"]
     calls, weights, staleness = zip(*map(json.loads, (tmp_path / "calls.jsonl").read_text().splitlines()), strict=True)
-    counted = [int(height["counted"]) for height in rows(run["folder"] / "heights.csv") if height["counted"] != "0"]
+    counted = [int(height["counted"]) for height in rows(tmp_path / "a-1/heights.csv") if height["counted"] != "0"]
     assert calls == tuple(range(1, len(counted) + 1)) and list(map(len, weights)) == counted
     assert [sum(one) for one in weights] == pytest.approx([1] * len(counted))
     assert max(staleness[0]) == 0 and max(map(max, staleness)) > 0
-    page = (tmp_path / "study-sweep/index.html").read_text().partition("Scenario of the first run")[0]
-    assert ">samples<" in page and ">tokens<" not in page and "counted tokens" not in page.lower()
 
 
 @pytest.mark.parametrize(
     ("fields", "reason"),
-    [("method = 'co2'", "consist of their own outer steps"), ("aggregation = 'median'", "leave out `aggregation`")],
+    [
+        ("method = 'co2'", "consist of their own outer steps"),
+        ("aggregation = 'encoded-mean'", "leave out `aggregation`"),
+    ],
 )
 def test_a_session_without_a_plain_mean_is_refused(tmp_path, fields, reason):
     (tmp_path / "a.toml").write_text(f"{SITES}tokens = 99\nmodel = 'gpt:1-1-4-4'\nouter.function = 'a.py:f'\n{fields}")

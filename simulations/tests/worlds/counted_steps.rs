@@ -65,6 +65,8 @@ fn on_a_slope(text: &str) -> World {
     let mut plan = plan(text);
     let slope = EngineKind::StandIn { landscape: Landscape::Slope, breaks_at: None };
     plan.setup.peers.iter_mut().for_each(|peer| peer.engine = slope.clone());
+    // Clipping shortens an update of far more steps than the others on purpose.
+    plan.setup.manifest.clip = None;
     let mut world = plan.world().unwrap();
     until(&mut world, 6000, |_| false);
     world
@@ -75,16 +77,25 @@ fn moved(world: &World, fragment: usize) -> f32 {
         - world.certified().outer(fragment).to_vec()[0]
 }
 
-/// The sum over a fragment's rounds of the mean steps of their updates, weighted as the updates are.
-fn counted(world: &World, fragment: usize) -> f32 {
-    let mean = |closing: &Closing| {
-        let steps = || closing.counted.iter().map(|counted| counted.work.steps as f32);
-        steps().map(|steps| steps * steps).sum::<f32>() / steps().sum::<f32>().max(1.0)
+/// The sum over a fragment's rounds of a `summary` of their updates' steps.
+fn counted(world: &World, fragment: usize, summary: fn(&[f32]) -> f32) -> f32 {
+    let of_round = |closing: &Closing| {
+        summary(&closing.counted.iter().map(|counted| counted.work.steps as f32).collect::<Vec<_>>())
     };
     let blocks = world.peers()[0].disk().blocks().values();
     let merged = blocks.flat_map(|certified| certified.block.merged());
     let merged: f32 = merged.map(|merged| f32::from_bits(merged.rate) * merged.steps as f32).sum();
-    closings_of(world, fragment).iter().map(mean).sum::<f32>() + merged
+    closings_of(world, fragment).iter().map(of_round).sum::<f32>() + merged
+}
+
+/// No weighting that favours more steps gives less than this, ...
+fn mean(steps: &[f32]) -> f32 {
+    steps.iter().sum::<f32>() / steps.len().max(1) as f32
+}
+
+/// ... or more than this. The two are equal for a round of equal updates, as most are here.
+fn most(steps: &[f32]) -> f32 {
+    steps.iter().copied().fold(0.0, f32::max)
 }
 
 #[test]
@@ -97,9 +108,9 @@ fn counted_steps_reach_the_model_with_every_method_and_setting() {
         let is_blended = method.alpha() >= 0.5 && method.tau() + method.overrun_steps() > 0;
         let share = if is_blended { method.alpha() } else { 1.0 };
         for fragment in 0..usize::from(method.fragments()) {
-            let (moved, counted) = (moved(&world, fragment), counted(&world, fragment));
-            let expected = 0.999 * share * counted..1.001 * counted;
-            assert!(counted > 4.0 && expected.contains(&moved), "moved {moved} in {counted} steps\n{text}");
+            let [least, most] = [mean, most].map(|summary| counted(&world, fragment, summary));
+            let (moved, expected) = (moved(&world, fragment), 0.999 * share * least..1.001 * most);
+            assert!(least > 4.0 && expected.contains(&moved), "moved {moved}, not {expected:?}\n{text}");
         }
     }
 }
@@ -115,7 +126,7 @@ fn a_session_under_earlier_rules_still_overwrites_its_steps_and_warns() {
         has_event(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("max_overrun")))
     };
     let old = on_a_slope(&format!("{PLAIN}max_overrun = \"slot\"\n[session]\nrules = 6\n"));
-    assert!(warns(&old) && moved(&old, 0) < 2.0 && counted(&old, 0) > 20.0);
+    assert!(warns(&old) && moved(&old, 0) < 2.0 && counted(&old, 0, mean) > 20.0);
     assert!(!warns(&on_a_slope(&format!("{PLAIN}max_overrun = \"slot\"\n"))));
 }
 
