@@ -91,8 +91,9 @@ def test_the_rate_factor_is_the_applied_one_and_is_reported_unless_it_is_off(loo
 
 def test_the_pages_of_a_script_call_samples_samples(loops):
     folder = loops["batches"][0]["folder"]
-    for page in (folder / "report.html", folder.parent / "index.html"):
-        assert "counted samples" in page.read_text() and "counted tokens" not in page.read_text().lower()
+    report, index = (folder / "report.html").read_text(), (folder.parent / "index.html").read_text()
+    assert "counted samples" in report and "counted tokens" not in report
+    assert ">samples<" in index and "tokens" not in index
 
 
 class FirstHundred(RandomSampler):
