@@ -47,7 +47,9 @@ impl Driver {
         let stands = obstacle.is_none();
         self.candidacy.obstacle = obstacle.map(|text| (text, since));
         self.publish_roster();
-        if (stands || since.elapsed() >= PATIENCE) && self.candidacy.stands.replace(stands) != Some(stands) {
+        let me = self.session.state().control.member(&self.parts.control.key());
+        let is_due = stands || since.elapsed() >= PATIENCE || !me.is_some_and(|me| me.stands);
+        if is_due && self.candidacy.stands.replace(stands) != Some(stands) {
             self.feed(Input::Command(Command::Stand(stands)));
         }
     }
@@ -71,7 +73,11 @@ impl Driver {
             self.ask_for_dials();
             return Some(format!("no member has been able to connect to it. {remedy}"));
         }
-        let unreached = without_direct_path(&control, me, self.is_open_to_all(), &self.parts.plane.routes());
+        let is_open = self.is_open_to_all();
+        if !is_open && self.parts.node.has_changing_ports() {
+            return Some(format!("its NAT chooses a new port for each peer. {remedy}"));
+        }
+        let unreached = without_direct_path(&control, me, is_open, &self.parts.plane.routes());
         self.reach_out_again(&unreached);
         let more =
             if unreached.len() > 1 { format!(" and {} others", unreached.len() - 1) } else { String::new() };
@@ -81,7 +87,7 @@ impl Driver {
     /// Whether the peers that are not connected could dial this one too: it has an open port, or the session uses no public IPv4 address.
     fn is_open_to_all(&self) -> bool {
         let is_outside = |ip: IpAddr| ip.is_ipv4() && is_public(ip);
-        (self.parts.is_open)()
+        self.parts.node.has_open_port()
             || !self.addresses.greeted().iter().filter_map(|peer| self.addresses.seen(peer)).any(is_outside)
     }
 
@@ -96,7 +102,7 @@ impl Driver {
 }
 
 /// The peers to which a voter needs a direct path, and `me` has none: the voters that are present and, unless it `is_open` to all,
-/// the other candidates and the active members, any of which may be seated in the same block.
+/// all other members, any of which may be seated in the same block.
 fn without_direct_path(
     control: &ControlPage,
     me: PeerKey,
@@ -106,9 +112,8 @@ fn without_direct_path(
     let seats = control.seats.iter().zip(&control.attendance);
     let voters =
         seats.filter(|(_, attendance)| !attendance.vacant && attendance.missed == 0).map(|(key, _)| *key);
-    let others =
-        control.members.iter().filter(|member| member.stands || is_active(member)).map(|member| member.key);
-    let others = others.filter(|key| !is_open && !control.seats.contains(key));
+    let members = control.members.iter().map(|member| member.key);
+    let others = members.filter(|key| !is_open && !control.seats.contains(key));
     voters.chain(others).filter(|key| *key != me && routes.get(key) != Some(&Route::Direct)).collect()
 }
 
@@ -124,24 +129,18 @@ mod tests {
 
     #[test]
     fn a_candidate_behind_nat_needs_direct_paths_to_all_that_it_could_be_seated_with() {
-        let [voter, absent_voter, me, active, idle, idle_candidate] =
-            [1, 2, 3, 4, 5, 6].map(|n| PeerKey([n; 32]));
+        let [voter, absent_voter, me, other] = [1, 2, 3, 4].map(|n| PeerKey([n; 32]));
         let leases = LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 };
         let mut control = ControlPage::genesis(1, vec![voter, absent_voter], leases);
         control.attendance[1].missed = 1;
-        let member = |key, recent, stands| {
-            let (joined, speed, stood, missed, leases) = Default::default();
-            Member { key, counted: 9, recent, stands, joined, speed, stood, missed, leases }
+        let member = |key| {
+            let (counted, recent, stands, joined, speed, stood, missed, leases) = Default::default();
+            Member { key, counted, recent, stands, joined, speed, stood, missed, leases }
         };
-        control.members = vec![
-            member(me, 1, true),
-            member(active, 0b10, false),
-            member(idle, 0b100, false),
-            member(idle_candidate, 0, true),
-        ];
+        control.members = [voter, absent_voter, me, other].map(member).into();
         let lacks = |is_open, route| without_direct_path(&control, me, is_open, &[(voter, route)].into());
         assert_eq!(lacks(true, Route::Direct), []);
         assert_eq!(lacks(true, Route::Relayed), [voter]);
-        assert_eq!(lacks(false, Route::Direct), [active, idle_candidate]);
+        assert_eq!(lacks(false, Route::Direct), [other]);
     }
 }

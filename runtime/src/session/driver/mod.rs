@@ -47,7 +47,7 @@ use driftless_script::ScriptPort;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
-use super::node::Traffic;
+use super::node::{Node, Traffic};
 use super::wait::Scene;
 use crate::engine::thread::ComputeWorker;
 use crate::engine::validator::Validator;
@@ -139,8 +139,8 @@ pub(crate) struct Parts {
     pub admittance: Option<Admittance>,
     /// Whether to be a candidate while this peer has the connections for that.
     pub stand: bool,
-    /// Returns whether any peer can dial this one.
-    pub is_open: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Knows who can dial this peer.
+    pub node: Node,
     /// Where connected peers listen.
     pub neighbours: Neighbours,
     /// The height and the block that the invitation names, until the chain is known to have it.

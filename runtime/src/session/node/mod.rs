@@ -351,10 +351,7 @@ impl Node {
                     .or(options.ticket)
                     .map(|ticket| ticket.admit(id, self.key())),
                 stand: options.stand,
-                is_open: {
-                    let node = self.clone();
-                    Box::new(move || node.has_open_port())
-                },
+                node: self.clone(),
                 threads: options.compute.threads,
                 neighbours: {
                     let router = inner.router.clone();

@@ -26,7 +26,7 @@ pub(super) struct Router {
     /// The listen addresses of connected peers: observed first, then advertised.
     listening: Arc<Mutex<BTreeMap<PeerKey, Vec<Multiaddr>>>>,
     /// This peer's address as each other peer observes it.
-    observed: Arc<Mutex<BTreeMap<PeerKey, IpAddr>>>,
+    observed: Arc<Mutex<BTreeMap<PeerKey, Multiaddr>>>,
     /// Where connected peers were dialled.
     dialled: Arc<Mutex<BTreeMap<PeerKey, Multiaddr>>>,
     /// Peers that this one can be reached through.
@@ -72,7 +72,12 @@ impl Router {
 
     /// IP addresses under which connected peers see this one, each once.
     pub fn observed(&self) -> BTreeSet<IpAddr> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner).values().copied().collect()
+        self.observed_addresses().iter().filter_map(ip_of).collect()
+    }
+
+    /// The same with their transports and ports, for each peer.
+    pub fn observed_addresses(&self) -> Vec<Multiaddr> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
     /// The connected peer that was dialled at this address or listens there.
@@ -179,8 +184,8 @@ impl Router {
                 }
                 ControlEvent::Identified { peer, listen, observed, .. } => {
                     self.note_listening(peer, listen, remotes.get(&peer));
-                    if let Some(ip) = ip_of(&observed) {
-                        self.observed.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, ip);
+                    if ip_of(&observed).is_some() {
+                        self.observed.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, observed);
                     }
                 }
                 ControlEvent::ListenAddress { address } if is_relayed(&address) => {

@@ -1,5 +1,6 @@
 //! Collects what a node knows about the ways in which others can reach it.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -113,6 +114,15 @@ impl Node {
         self.router_answer().is_open()
             || self.inner.advertise.iter().any(|address| Reach::of(address) == Reach::World)
             || listen::default_route_sources().into_iter().any(|ip| ip.is_ipv4() && listen::is_public(ip))
+    }
+
+    /// Whether its peers see it at different ports, so that no third one can punch a hole to it.
+    pub(crate) fn has_changing_ports(&self) -> bool {
+        let is_outer = |address: &&Multiaddr| {
+            !listen::is_tcp(address) && ip_of(address).is_some_and(|ip| ip.is_ipv4() && listen::is_public(ip))
+        };
+        let observed = self.inner.router.observed_addresses();
+        observed.iter().filter(is_outer).filter_map(listen::port_of).collect::<BTreeSet<u16>>().len() > 1
     }
 
     fn with_forwarding<T>(&self, read: impl FnOnce(&Task) -> T) -> Option<T> {
