@@ -227,7 +227,7 @@ SITES_AND_SCRIPTS = {
     "sites/calibration": Part("Risks with noise are calibrated.", partial(checks.sites, "--private", "--seeds=1")),
     "skew": Part("Scripts whose sites have different classes reach their published accuracies.", checks.skew),
     "scripts/gains": Part(
-        "In six styles of script, four simulated peers beat one process at equal steps per peer.",
+        "In six of seven styles of script, four simulated peers beat one process at equal steps per peer.",
         partial(run, "python3", STYLES, "gains", figures=[r"^(\w+): four peers {peers}, one process {alone}"]),
     ),
     "scripts/baselines": Part(

@@ -1,7 +1,7 @@
 """Compares this folder's scripts, as four simulated peers on home links and with three seeds, with plain PyTorch.
 
-`gains` requires that the peers beat one process at equal steps per peer. `baselines` requires that they agree with the
-algorithm in plain PyTorch, within its standard deviation between seeds.
+`gains` requires that the peers beat one process at equal steps per peer, except with the GAN. `baselines` requires that
+they agree with the algorithm in plain PyTorch, within its standard deviation between seeds.
 """
 
 import argparse
@@ -13,9 +13,9 @@ from pathlib import Path
 from statistics import mean, stdev
 
 FOLDER = Path(__file__).resolve().parent
-STYLES = ["classifier", "transformer", "lstm", "recommender", "recipe", "muon"]
-# This one gains nothing, even from synchronous steps, so it runs only if it is named.
-GAN = "gan"
+STYLES = ["classifier", "transformer", "lstm", "recommender", "recipe", "gan", "muon"]
+# This one gains nothing, even from synchronous steps. The manual states that as a limit.
+WITHOUT_GAIN = "gan"
 SEEDS = [1, 2, 3]
 LINK = 'step = "100ms", up = "20Mbit", down = "100Mbit"'
 SCENARIO = f"""
@@ -47,7 +47,7 @@ def gains(styles: list[str]) -> bool:
     has_passed = True
     for style, (together, alone) in zip(styles, results("gains", [(one, "") for one in styles]), strict=True):
         print(f"{style}: four peers {mean(together):.4f}, one process {mean(alone):.4f}; by seed {together}, {alone}")
-        has_passed &= mean(together) < mean(alone)
+        has_passed &= mean(together) < mean(alone) or style == WITHOUT_GAIN
     return has_passed
 
 
@@ -65,6 +65,6 @@ def baselines() -> bool:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, epilog="It writes its runs into the working directory.")
     parser.add_argument("check", choices=["gains", "baselines"])
-    parser.add_argument("--style", action="append", choices=[*STYLES, GAN], help="only this script; may be repeated")
+    parser.add_argument("--style", action="append", choices=STYLES, help="only this script; may be repeated")
     arguments = parser.parse_args()
     sys.exit(not (gains(arguments.style or STYLES) if arguments.check == "gains" else baselines()))
