@@ -168,6 +168,7 @@ const SAMPLES: &[&str] = &[
     "--outer-learning-rate 0.5",
     "--outer-momentum 0.25",
     "--no-drift-correction",
+    "--no-rate-scaling",
     "--maximize dice",
     "--minimize error",
     "--patience 3",
@@ -474,8 +475,8 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
             assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], digest);
         }
         let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
-        // The table's session is open, so its invited successor gains `invited_readers`.
-        let release = if name == "rules-6-table" { "0.4.0 or later" } else { "0.3.0 or later" };
+        // The table's session is open, so its invited successor gains the extensions for invited readers.
+        let release = if name == "rules-6-table" { "0.5.0 or later" } else { "0.3.0 or later" };
         let names_release = next.stderr.contains(release);
         assert_eq!((next.code, names_release), (Some(0), is_older_than_recovery), "{next:?}");
         assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);

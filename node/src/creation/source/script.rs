@@ -108,6 +108,11 @@ impl Script {
         draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
         if !self.scales_rates {
             external::keep_rates(&mut draft.manifest);
+            if draft.manifest.extensions().tuned_for.is_none() {
+                creator.output.note(
+                    "note: this kind of session keeps the learning rate even without --no-rate-scaling",
+                );
+            }
         }
         if pools_epochs {
             crate::creation::epochs::pool(&mut draft.manifest, samples, request, creator.output);
