@@ -50,8 +50,9 @@ fn a_members_invitation_allows_only_following_and_an_address_allows_nothing() {
     assert!(wait["what"].as_str().unwrap().contains(&key[..8]), "{wait}");
 
     joiner_process.event("block");
-    run(["revoke", invited["invitation"].as_str().unwrap(), "--dir", text(&founding)])
-        .refused(2, &["nothing to revoke"]);
+    let revoked =
+        run(["revoke", invited["invitation"].as_str().unwrap(), "--json", "--dir", text(&founding)]);
+    assert_eq!(revoked.object()["in_effect"], true);
 
     // The session's ID and the addresses of its creator, a member and a follower are of no use without a ticket.
     let addresses = [&creator, &member_runs, &joiner_process]

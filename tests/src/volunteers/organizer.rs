@@ -22,7 +22,8 @@ fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {
         assert_eq!(creator.objects(&format!("revoke {what}"))[0]["in_effect"], true);
     }
     waits(&mut troll, "was removed from the session");
-    waits(&mut late.starts(&format!("join {invitation}")), "has been revoked");
+    let refused = late.runs(&format!("join {invitation}"));
+    assert!(refused.code == Some(1) && refused.stderr.contains("was revoked"), "{refused:?}");
     members[0].runs("change --pause").refused(1, &["only the session's owner"]);
     creator.runs("change --end 1").refused(1, &["--yes"]);
 

@@ -12,6 +12,7 @@ use crate::daemon::standing::{Standing, needs_yes};
 use crate::terminal::report::short;
 use driftless_runtime::offline;
 use driftless_runtime::session::node::InvitationOptions;
+use driftless_runtime::session::wait::Matter;
 use driftless_runtime::store::Pause;
 
 pub(super) type Answer = Result<Vec<Value>, String>;
@@ -258,10 +259,10 @@ impl Foreground {
         group: Option<u16>,
     ) -> Result<Vec<Value>, String> {
         let status = self.running(session)?.status.borrow().clone();
-        let (head, me) = (self.running(session)?.control.roster().head.clone(), self.node.key());
-        if head.is_some_and(|(charter, control)| {
-            charter.features.revocable_readers && control.convicted.contains(&me)
-        }) {
+        let is_banned = status.wait.as_ref().is_some_and(|wait| wait.matter == Matter::ShownOut);
+        if is_banned
+            && self.sessions.get(&session).is_some_and(|hosted| hosted.manifest.features().revocable_readers)
+        {
             return Err("this peer was removed from the session, so it cannot invite anyone".into());
         }
         let invitation = match (restrictions, group) {

@@ -57,6 +57,16 @@ impl Driver {
         self.feed(Input::Disconnected(peer));
     }
 
+    /// A banned peer gets no more blocks, and may lack the updates of the one with its ban. So it is told, and believes a voter.
+    fn exchange_refusals(&mut self, from: PeerKey, is_refusal: bool) {
+        let control = &self.session.state().control;
+        if is_refusal && control.seats.contains(&from) {
+            self.refused_at = Some(control.height);
+        } else if !is_refusal && !self.parts.members.hears(&from) && control.convicted.contains(&from) {
+            let _ = self.parts.control.send(self.session_id(), from, Message::Refused.to_bytes());
+        }
+    }
+
     fn message(&mut self, from: PeerKey, bytes: &[u8], gossip: Option<GossipId>) {
         let message = Message::from_bytes(bytes);
         let gossiped = gossip.is_some();
@@ -67,6 +77,9 @@ impl Driver {
                 Err(_) => Verdict::Reject,
             };
             self.parts.control.report(id, verdict);
+        }
+        if !gossiped {
+            self.exchange_refusals(from, matches!(message, Ok(Message::Refused)));
         }
         let admissions = self.parts.members.admissions();
         match message {

@@ -194,6 +194,8 @@ pub(crate) struct Driver {
     greet_again: tokio::time::Instant,
     dialling: Dialling,
     candidacy: candidacy::Candidacy,
+    /// The head at which a voter has last said that this peer is banned.
+    refused_at: Option<Height>,
     link_use: link_use::LinkUse,
     downloaders: downloaders::Downloaders,
     exchange: credit::Exchange,
@@ -249,6 +251,7 @@ impl Driver {
             greet_again: tokio::time::Instant::now() + GREET_AGAIN,
             dialling: Dialling::default(),
             candidacy: Default::default(),
+            refused_at: None,
             link_use: link_use::LinkUse::new(origin),
             downloaders: Default::default(),
             stored_gossip_key: 0,

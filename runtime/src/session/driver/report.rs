@@ -167,7 +167,8 @@ impl Driver {
     fn present_wait(&mut self) -> Option<Wait> {
         let now = self.now();
         let before = self.reporter.obstacle.take();
-        let obstacle = self.session.obstacle(now)?;
+        let is_refused = self.refused_at == Some(self.session.state().control.height);
+        let obstacle = is_refused.then_some(Obstacle::Convicted).or_else(|| self.session.obstacle(now))?;
         let before = before.filter(|(before, _)| is_same(before, &obstacle));
         let began = before.map_or(now, |(_, began)| began);
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
