@@ -161,12 +161,20 @@ def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(fold
     peers = open_sites(folders, sites, shared, period=10, epochs=None, stop_at=8 * 60, **shared)
     sites[0][1].register_step_post_hook(lambda optimizer, *_: rates.append(optimizer.param_groups[0]["lr"]))
 
+    has_begun = threading.Event()
+
     def observed(model):
+        has_begun.set()
         modes.append(model.training)
         assert copy.deepcopy(model).train().training
         return model(batch).square().mean()
 
-    other = in_background(descend, peers[1], *sites[1], lambda model: model(batch + distance).square().mean())
+    def shifted(model):
+        # A round does not wait for a site whose loop has not begun.
+        assert has_begun.wait(120)
+        return model(batch + distance).square().mean()
+
+    other = in_background(descend, peers[1], *sites[1], shifted)
     descend(peers[0], *sites[0], observed)
     other.result()
     assert modes[:30] == [True] * 30 and modes[40:60] == [not distance] * 20
