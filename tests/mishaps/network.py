@@ -195,6 +195,8 @@ class Home:
     def renumber(self) -> None:
         """Gives it a new public address."""
         self._settle(self._edge, f"5.1.{self._number}", 2 + self._moves % 250)
+        # Otherwise the old address would go on working for half a minute.
+        shell(f"ip -4 neighbour flush dev {self._link}")
         self._moves += 1
 
     @contextlib.contextmanager

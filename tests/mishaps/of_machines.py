@@ -142,13 +142,19 @@ async def lan(session: Session, node: Node, mishap: Mishap) -> None:
 
 
 async def ipv6(session: Session, node: Node, mishap: Mishap) -> None:
-    """A firewall opens only for the address that the creator dials from, so later joiners need a new invitation."""
+    """A firewall opens only for the address that is dialled from. So a path is left only to the connected peers."""
+
+    async def is_connected() -> bool:
+        others = session.nodes[1:] if node is session.creator else [session.creator]
+        paths = (await node.status()).get("paths", {})
+        return all(other.key in paths for other in others if any(other.events("block")))
 
     async def invite_again() -> None:
         async with node.busy:
             await asyncio.sleep(1)
             await session.invite_all()
 
+    await until(f"{node} is connected", is_connected)
     node.home.renumber_ipv6()
     if node is session.creator:
         session.tasks.create_task(invite_again())
