@@ -86,7 +86,7 @@ impl Driver {
         }
         self.warn_once(
             "this peer cannot follow the session, so its work is counted late or not at all. Its transfers are fast enough, so \
-             its processor or its disk is probably too slow or too busy. Stop other heavy programs, or raise this node's limits",
+             its CPU or its disk is probably too slow or too busy. Stop other heavy programs, or raise this node's limits",
         );
     }
 }
