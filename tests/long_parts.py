@@ -154,9 +154,10 @@ WORTH = {
         "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_worth.alone
     ),
     "readme/crowd": Part(
-        "Four real nodes on home links have the speedup that the README states.",
+        "Four real nodes on home links have the speedup that the README states, as the median of three runs.",
         readme_worth.crowd,
         "root ip /dev/net/tun",
+        minutes=28,
     ),
     **{f"worth/{peers}": stored(f"--threads=3 --peers={peers}") for peers in (4, 16, 64)},
     **{f"worth-real-speed/{peers}": stored(f"{REAL_SPEED} --peers={peers} --spread=1") for peers in (4, 16)},

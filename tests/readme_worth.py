@@ -1,5 +1,6 @@
 """Measures the README's headline: the speedup of four real nodes on home links, in the tutorial's session."""
 
+import contextlib
 import math
 import shutil
 import statistics
@@ -7,10 +8,11 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import long_record
 import tomllib
-from findings import Figure, Findings, results, within
+from findings import Figure, Findings, figures_and_failures, results, within
 from needs import ROOT
 from real_sessions import LOCAL, TEXT, Node, finish
 
@@ -20,6 +22,8 @@ SPEED = 2000
 ONE_WAY_SECONDS, LATE_SECONDS = 0.05, 10
 # The single machine is best with this batch size. The crowd's loss should lie between those of its two runs.
 BATCH, TOKENS = 16, (2_000_000, 3_000_000)
+# The runs have the single machine's seed, and differ because the timing of real processes does.
+RUNS = 3
 
 
 def final_loss(node: Node) -> float:
@@ -42,12 +46,8 @@ def tokens_alone(loss: float, losses: list[float]) -> float:
     return TOKENS[0] * math.pow(TOKENS[1] / TOKENS[0], (losses[0] - loss) / (losses[0] - losses[1]))
 
 
-def crowd() -> Findings:
-    """The single machine has the recorded losses, and is charged only for its tokens, at any batch size."""
-    single = long_record.read().get(f"readme/alone-{BATCH}")
-    if not single or single.failures:
-        yield "the single machine has not been measured: run `./test long readme`"
-        return
+def one_run(single_losses: list[float]) -> Findings:
+    """The single machine is charged only for its tokens, at any batch size."""
     shutil.copy(TEXT, "text.txt")
     manifest = tomllib.loads(subprocess.check_output(f"driftless --dir=0 {NEW} --print-manifest".split(), text=True))
     step = manifest["training"]["batch"] * manifest["model"]["gpt"]["context"]
@@ -65,6 +65,25 @@ def crowd() -> Findings:
     speed = step * statistics.median(one["steps_per_second"] for node in nodes for one in node.all("trained"))
     yield from within("tokens a second", speed, 0.95 * SPEED, 1.01 * SPEED)
     loss, seconds = final_loss(creator), creator.all("block")[-1]["at"] - created["at"]
-    tokens = tokens_alone(loss, list(single.figures.values()))
+    tokens = tokens_alone(loss, single_losses)
     yield from within("tokens of one machine", tokens, 0.9 * TOKENS[0], 1.1 * TOKENS[1])
     yield from (Figure("loss", loss), Figure("seconds", seconds), Figure("worth", tokens / SPEED / seconds))
+
+
+def crowd() -> Findings:
+    """The median of each figure over several runs, against the recorded losses of the single machine."""
+    single = long_record.read().get(f"readme/alone-{BATCH}")
+    if not single or single.failures:
+        yield "the single machine has not been measured: run `./test long readme`"
+        return
+    runs = []
+    for folder in (Path(f"run-{number}") for number in range(RUNS)):
+        folder.mkdir()
+        with contextlib.chdir(folder):
+            figures, failures = figures_and_failures(one_run(list(single.figures.values())))
+        print(f"{folder}: {figures}", flush=True)
+        runs.append(figures)
+        yield from failures
+    yield from (Figure(name, statistics.median(run[name] for run in runs)) for name in runs[0])
+    speedups = [run["worth"] for run in runs]
+    yield from (Figure("lowest worth", min(speedups)), Figure("highest worth", max(speedups)))

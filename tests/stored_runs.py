@@ -9,7 +9,7 @@ from needs import ROOT
 
 DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
 PYTHON_MANUAL = "/usr/share/doc/python3.11/html/_sources"
-FIGURES = "peers are worth {worth} machines .estimate: (?:{estimate}|none).*, {rounds} rounds, "
+FIGURES = "peers have a speedup of {worth} .estimate: (?:{estimate}|none).*, {rounds} rounds, "
 # The simulator's error for a run that it would have to train.
 STALE = "no stored run is current"
 

@@ -106,13 +106,13 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum AnyTable {
-    /// How many machines a crowd is worth, with real training on home links
+    /// The speedup of several peers over one machine, with real training on home links
     #[command(
-        after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe worth is the \
-         time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. The \
-         whole table takes about an hour on one core. --check requires 3.2, 10 and 18 machines of 4, 16 and 64 \
+        after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe speedup is the \
+         time that one tuned machine needs to reach the peers' final validation loss, divided by the peers' time. The \
+         whole table takes about an hour on one core. --check requires speedups of 3.2, 10 and 18 of 4, 16 and 64 \
          peers, and an estimate within 25%. With --from, it requires 0.9 of one peer, and of four peers 2 for lora, 2.5 for \
-         lora-8b and 1.5 for full-0.6b; 16 peers must be worth 3.5 for lora-8b."
+         lora-8b and 1.5 for full-0.6b; 16 peers must reach 3.5 for lora-8b."
     )]
     Worth(worth::Arguments),
     #[command(flatten)]

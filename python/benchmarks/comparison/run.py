@@ -93,7 +93,7 @@ def main() -> None:
     parser.add_argument("contenders", nargs="*", default=CONTENDERS, help="a library and its options as JSON")
     parser.add_argument("--peers", type=int, default=4)
     parser.add_argument("--steps", type=int, default=1000, help="per peer")
-    parser.add_argument("--period", type=int, default=50)
+    parser.add_argument("--period", type=int, default=50, help="the steps in a round of torchft and hivemind")
     parser.add_argument("--upload", default="10mbit", help="per peer")
     parser.add_argument("--seeds", type=int, default=1)
     args = parser.parse_args()

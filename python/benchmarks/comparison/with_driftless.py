@@ -9,7 +9,7 @@ def train(task: Task) -> None:
     s, model, optimizer = task.settings, task.model, task.optimizer
     if s.rank == 0:
         size = {"dataset_size": len(task.dataset), "batch_size": BATCH, "stop_at": s.peers * s.steps * BATCH}
-        peer = driftless.create("run", model, optimizer, **size, start_with=s.peers, period=s.period, **s.options)
+        peer = driftless.create("run", model, optimizer, **size, start_with=s.peers, **s.options)
         print(peer.invitation, flush=True)
     else:
         peer = driftless.join(s.contact, model, optimizer)

@@ -93,9 +93,8 @@ impl Scenario {
             draft.decided(requested.clone()).or_else(|error| {
                 // A value in `[session]`, such as a short `max_lag`, may rule out the crowd's method.
                 requested.open.method = false;
-                let warning = Some(format!(
-                    "warning: `auto` takes the default preset, since the crowd's method fails: {error}"
-                ));
+                let warning =
+                    Some(format!("warning: `auto` takes the default preset, since TernLoCo fails: {error}"));
                 let (manifest, chosen) = draft.decided(requested).map_err(|_| error)?;
                 Ok::<_, ScenarioError>((manifest, Chosen { warning, ..chosen }))
             })

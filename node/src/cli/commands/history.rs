@@ -328,5 +328,5 @@ fn slot_text(closed: &Closed) -> String {
     let (stream, slot, counted) = (closed.stream, closed.slot, closed.counted.len());
     let tokens: u64 = closed.counted.iter().map(|one| one.weight.unwrap_or(one.tokens)).sum();
     let bytes: u64 = closed.counted.iter().map(|one| one.bytes).sum();
-    format!("slot {slot} of stream {stream}: {counted} counted, {tokens} tokens, {bytes} bytes")
+    format!("round {slot} of fragment {stream}: {counted} counted, {tokens} tokens, {bytes} bytes")
 }

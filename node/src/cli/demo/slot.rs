@@ -63,7 +63,7 @@ pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), Com
     let stage = setup::prepare(&plan, workspace.path())?;
     let dirs: Vec<_> = stage.children.iter().map(|child| child.dir.clone()).collect();
     output.note(&format!(
-        "{} slots of {} parameters in f32 among {} peers",
+        "{} rounds of {} parameters in f32 among {} peers",
         options.slots, stage.facts.parameters, plan.peers
     ));
     // Only the result goes to standard output.
@@ -75,9 +75,9 @@ pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), Com
     );
     output.result(&report, || {
         format!(
-            "median slot latency {:.0} ms ({:.0} to {:.0}), from the first announcement until every peer \
-             has applied the block. Per slot, each peer sends {} ({:.2} times the model size), waits for \
-             {:.0} fsyncs and writes {} in {:.0} ms ({:.0}% of the slot)",
+            "median round latency {:.0} ms ({:.0} to {:.0}), from the first announcement until every peer \
+             has applied the block. Per round, each peer sends {} ({:.2} times the model size), waits for \
+             {:.0} fsyncs and writes {} in {:.0} ms ({:.0}% of the round)",
             report.seconds * 1e3,
             report.fastest * 1e3,
             report.slowest * 1e3,

@@ -1,4 +1,4 @@
-//! Plots machines' worth against the number of peers.
+//! Plots the speedup against the number of peers.
 
 use plotters::prelude::*;
 
@@ -17,7 +17,7 @@ pub(super) fn svg(points: &[(f64, f64)]) -> Result<String, Box<dyn std::error::E
             .build_cartesian_2d(axis(), axis())?;
         let whole = |value: &f64| format!("{value:.0}");
         let mut mesh = chart.configure_mesh();
-        mesh.x_desc("peers").y_desc("machines' worth").label_style(font).max_light_lines(0);
+        mesh.x_desc("peers").y_desc("speedup").label_style(font).max_light_lines(0);
         mesh.x_label_formatter(&whole).y_label_formatter(&whole).draw()?;
         chart.draw_series(LineSeries::new([(1.0, 1.0), (most, most)], BLACK.mix(0.4)))?;
         chart.draw_series(LineSeries::new(points.iter().copied(), BLUE.stroke_width(2)))?;

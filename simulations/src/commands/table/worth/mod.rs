@@ -1,4 +1,4 @@
-//! `driftless-sim table worth`: how many machines a crowd is worth.
+//! `driftless-sim table worth`: the speedup of several peers over one machine.
 //!
 //! That is the time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. That
 //! machine is as fast as the fastest member. Only the JSON field `worth` counts machines of the members' mean speed.
@@ -42,16 +42,16 @@ pub struct Arguments {
     /// The model, which trains on 20 tokens per parameter
     #[arg(long, default_value = "gpt:2-3-48-32")]
     model: String,
-    /// The sizes of the crowd; on the scale model, all of its peers are candidates
+    /// The numbers of peers; on the scale model, all of them are candidates
     #[arg(long, value_delimiter = ',', default_value = "4,16,64", value_parser = clap::value_parser!(u16).range(1..=256))]
     peers: Vec<u16>,
-    /// Random seeds; every crowd is run once with each
+    /// Random seeds; every number of peers is run once with each
     #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
     seeds: Vec<u64>,
     /// Let speeds differ by a factor of four, every peer fail once in 50 rounds, and half of the peers join after a quarter of the time
     #[arg(long)]
     rough: bool,
-    /// Give this many peers lines of 1 Gbit/s, without telling the planner
+    /// Give this many peers links of 1 Gbit/s, without telling the planner
     #[arg(long, value_name = "PEERS", default_value_t = 0, conflicts_with = "tokens_per_second")]
     fast_lines: u16,
     /// Give every link this share of its bandwidth, as a faster GPU or a smaller model does
@@ -65,13 +65,13 @@ pub struct Arguments {
     /// With --tokens-per-second, make a quarter of the peers this many times as fast as the others, with the same sum of speeds
     #[arg(long, value_name = "FACTOR", requires = "tokens_per_second", value_parser = clap::value_parser!(u32).range(1..=1000))]
     spread: Option<u32>,
-    /// Measure one crowd whose members have these relative speeds, the creator's first, such as 1,0.5,0.2. The fastest has the
+    /// Measure one session whose members have these relative speeds, the creator's first, such as 1,0.5,0.2. The fastest has the
     /// usual speed
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["peers", "spread", "rough", "fast_lines"], value_parser = relative_speed)]
     speeds: Vec<f64>,
     #[command(flatten)]
     fine_tuning: fine_tuning::Options,
-    /// Set a field of the crowd's scenario, such as period=50; may be repeated
+    /// Set a field of the peers' scenario, such as period=50; may be repeated
     #[arg(long, value_name = "FIELD=VALUE")]
     set: Vec<String>,
     /// With --check, require only this share of each goal
@@ -83,10 +83,10 @@ pub struct Arguments {
     /// Fail instead of training a run that --results lacks, or that the code now trains differently
     #[arg(long, requires = "results")]
     no_training: bool,
-    /// Tune the single machine only in runs of at most 1/2^N of the crowd's tokens; longer runs keep those settings
+    /// Tune the single machine only in runs of at most 1/2^N of the peers' tokens; longer runs keep those settings
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..8))]
     tuning_halvings: u32,
-    /// Draw the worth against the number of peers into this SVG file
+    /// Draw the speedup against the number of peers into this SVG file
     #[arg(long, value_name = "FILE")]
     figure: Option<PathBuf>,
     /// Number of runs in parallel
@@ -196,7 +196,7 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
                     "losses": losses, "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
             ),
             false => println!(
-                "{peers} peers are worth {worth:.digits$} machines (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
+                "{peers} peers have a speedup of {worth:.digits$} (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
                  machines counted; {settings}",
                 estimate.map_or("none".into(), |machines| format!("{machines:.1}")),
                 each(&losses),
@@ -206,7 +206,10 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
         let goals = if arguments.speeds.is_empty() { task.goals() } else { &[] };
         for (_, goal) in goals.iter().filter(|(size, _)| *size == usize::from(peers)) {
             let goal = goal * arguments.goal * present / f64::from(peers);
-            bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.2}, not {goal:.2}"));
+            bounds.require(
+                worth >= goal,
+                format_args!("{peers} peers have a speedup of {worth:.2}, not {goal:.2}"),
+            );
         }
         if let Some(estimate) = estimate.filter(|_| !arguments.rough) {
             bounds.near(&format!("the estimate for {peers} peers"), estimate, worth, ESTIMATE * worth);
