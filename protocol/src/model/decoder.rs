@@ -300,7 +300,7 @@ fn above_zero(numbers: &[(&'static str, f32)]) -> Result<(), ModelError> {
 
 #[cfg(test)]
 mod tests {
-    use crate::model::{Model, Tensor};
+    use crate::model::{Adapters, Family, LanguageShape, Model, Tensor};
 
     use super::*;
 
@@ -336,6 +336,9 @@ mod tests {
         for shape in [qwen3, qwen2] {
             shape.check().unwrap();
             assert_eq!(shape.tensors().iter().map(Tensor::len).sum::<u64>(), shape.parameters());
+            let adapters = Some(Adapters { rank: 8, alpha: 16 });
+            let adapted = LanguageShape { family: Family::Decoder(shape), window: 64, adapters };
+            assert_eq!(adapted.tensors().iter().map(Tensor::len).sum::<u64>(), adapted.parameters());
         }
     }
 

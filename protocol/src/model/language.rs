@@ -119,10 +119,17 @@ impl LanguageShape {
     }
 
     pub(super) fn parameters(&self) -> u64 {
-        match self.adapters {
-            None => self.family.parameters(),
-            Some(_) => self.tensors().iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len())),
+        if self.adapters.is_none() {
+            return self.family.parameters();
         }
+        // All blocks have the same adapters. A planner asks thousands of times, so only one block's are listed.
+        let family = match self.family {
+            Family::Gpt(shape) => Family::Gpt(GptShape { layers: 1, ..shape }),
+            Family::Decoder(shape) => Family::Decoder(DecoderShape { layers: 1, ..shape }),
+        };
+        let tensors = LanguageShape { family, ..*self }.tensors();
+        let block = tensors.iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len()));
+        block.saturating_mul(self.family.layers().into())
     }
 }
 
