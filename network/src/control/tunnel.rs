@@ -73,7 +73,7 @@ pub(crate) struct Carrier {
     pub(crate) quic: bool,
     /// The peer has said that it is a data relay.
     is_relay: bool,
-    requests: mpsc::Sender<StreamRequest>,
+    pub(super) requests: mpsc::Sender<StreamRequest>,
 }
 
 impl Carrier {
@@ -112,6 +112,8 @@ pub(crate) struct Switchboard {
 #[derive(Debug, Default)]
 struct State {
     carriers: BTreeMap<ConnectionId, Carrier>,
+    /// The best connection with each peer. Its others are closed soon, and their tunnels with them.
+    best: BTreeMap<PeerKey, ConnectionId>,
     /// By session. The plane under `None` accepts the tunnels of all other sessions.
     planes: BTreeMap<Option<Hash>, mpsc::Sender<Tunnel>>,
 }
@@ -138,15 +140,19 @@ impl Switchboard {
         state.planes.insert(session, plane);
     }
 
-    /// The best direct connection with `peer`: QUIC before TCP, then the newest.
+    /// Records the [best](super::link::best) connection with `peer`, or that there is none.
+    pub(super) fn set_best(&self, peer: PeerKey, connection: Option<ConnectionId>) {
+        let best = &mut self.lock().best;
+        match connection {
+            Some(connection) => best.insert(peer, connection),
+            None => best.remove(&peer),
+        };
+    }
+
+    /// The best connection with `peer`, if it is direct.
     pub(crate) fn carrier(&self, peer: &PeerKey) -> Option<Carrier> {
         let state = self.lock();
-        state
-            .carriers
-            .values()
-            .filter(|carrier| carrier.peer == *peer)
-            .max_by_key(|carrier| carrier.quic)
-            .cloned()
+        state.carriers.get(state.best.get(peer)?).cloned()
     }
 
     /// Records that a connection leads to a data relay.

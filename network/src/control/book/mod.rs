@@ -212,7 +212,7 @@ impl Book {
 
     /// Which of a peer's connections to keep. Only the side that dialled a connection closes it, so a
     /// live one is never closed in favour of one that the other end has already lost.
-    fn winner(&self, peer: &PeerKey) -> Option<ConnectionId> {
+    pub(crate) fn winner(&self, peer: &PeerKey) -> Option<ConnectionId> {
         best(self.own, *peer, self.links.get(peer)?)
     }
 

@@ -130,6 +130,7 @@ impl Task {
         self.relays.connected(key, connection, !dialled && !link.relayed);
         let now = self.now();
         self.book.opened(key, link, now);
+        self.shared.switchboard.set_best(key, self.book.winner(&key));
         let opened = Opened { peer: key, address: address.clone(), dialled, at: Instant::now() };
         self.instances.opened(connection, opened);
         if established == 1 || was_relayed && !link.relayed {
@@ -148,6 +149,7 @@ impl Task {
         let Some(key) = key_of(&peer) else { return };
         let now = self.now();
         self.book.closed(key, connection, now);
+        self.shared.switchboard.set_best(key, self.book.winner(&key));
         let opened = self.instances.get(connection).cloned();
         let restarted = self.instances.closed(connection);
         if established == 0 {

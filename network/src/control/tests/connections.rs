@@ -129,6 +129,26 @@ async fn two_that_keep_each_other_lose_nothing_to_their_duplicates() {
     }
 }
 
+/// The smaller key's connection is the one that stays, so a tunnel on the newer one would end with it.
+#[tokio::test]
+async fn a_tunnel_does_not_use_a_duplicate_that_is_about_to_be_closed() {
+    let mut nodes = Vec::new();
+    for mut config in [1, 2].map(config) {
+        config.limits.duplicate_grace = NEVER;
+        nodes.push(Node::with(config).await);
+    }
+    nodes.sort_by_key(Node::key);
+    let [smaller, larger] = &mut nodes[..] else { unreachable!() };
+    let is_identified = |event| matches!(event, ControlEvent::Identified { .. }).then_some(());
+    let mut carriers = Vec::new();
+    for (from, to) in [(smaller.control.clone(), larger.quic()), (larger.control.clone(), smaller.quic())] {
+        from.dial(to, None);
+        larger.next(is_identified).await;
+        carriers.push(larger.control.switchboard().carrier(&smaller.key()).unwrap());
+    }
+    assert!(carriers[0].requests.same_channel(&carriers[1].requests));
+}
+
 #[tokio::test]
 async fn what_was_queued_is_written_before_the_end() {
     let (mut a, mut b) = (Node::start(1).await, Node::start(2).await);

@@ -222,7 +222,8 @@ impl<'a> Downloader<'a> {
                 Err(error) => error,
             };
             let has_waited;
-            (self.download.peer, has_waited) = node.await_peers(invitation, self.download.outage).await?;
+            (self.download.peer, has_waited) =
+                node.await_peers(invitation, self.download.peer, self.download.outage).await?;
             let has_advanced = before != (self.files.arrived, self.files.missing.len());
             fruitless = if has_waited || has_advanced { 0 } else { fruitless + 1 };
             if fruitless == FRUITLESS {
@@ -294,9 +295,11 @@ impl Node {
     }
 
     /// Dials the invitation's peers for as long as it takes. Returns one that has the session, and whether there was an outage.
+    /// Losing the connection with the `last` such peer is one, even if a relay stays connected.
     async fn await_peers(
         &self,
         invitation: &Invitation,
+        last: PeerKey,
         outage: &(dyn Fn(bool) + Sync),
     ) -> Result<(PeerKey, bool), NodeError> {
         let answer = async {
@@ -308,7 +311,7 @@ impl Node {
             }
         };
         tokio::pin!(answer);
-        let was_connected = !self.connected().is_empty();
+        let was_connected = self.connected().contains(&last);
         if was_connected && let Ok(peer) = tokio::time::timeout(super::ASK_AGAIN, &mut answer).await {
             return Ok((peer?, false));
         }
