@@ -59,8 +59,9 @@ def torchft() -> Findings:
     folder = ROOT / "python/benchmarks/comparison"
     install(f"--constraint={folder / 'requirements.txt'}", "torchft")
     tuned = 'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}'
-    figures = [r"^\| (\w+) .* \| {megabytes} \| {seconds} \| {loss} \|$"]
-    yield from run("python3", folder / "run.py", "driftless {}", tuned, figures=figures)
+    rows = (r"(driftless) \{\}", r'driftless \{"(period)"', "(torchft)")
+    figures = [rf"^\| {row}" + r".* \| {megabytes} \| {seconds} \| {loss} \|$" for row in rows]
+    yield from run("python3", folder / "run.py", "driftless {}", 'driftless {"period": 50}', tuned, figures=figures)
 
 
 def bf16() -> Findings:
