@@ -12,12 +12,12 @@ from torch.utils.data import DataLoader
 import driftless
 
 
-def loop_over_epochs(peer, model, optimizer, rows):
+def loop_over_epochs(peer, model, optimizer, rows, creators_rows):
     """Returns the learning rate of each step of each epoch. It falls linearly from 0.02."""
     rates = []
     with peer:
         loader = peer.loader(DataLoader(regression(rows), 8))
-        assert peer.total_steps == 24
+        assert peer.total_steps == 3 * creators_rows // 8
         peer.schedule(torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 150), 150)
         for _ in range(3):
             rates.append([])
@@ -41,7 +41,7 @@ def open_sites(folders, rows, **options):
 )
 def test_epochs_and_schedules_are_the_same_whoever_creates(folders, rows, is_masked):
     sites = open_sites(folders, rows, secure_aggregation=is_masked)
-    for run in [in_background(loop_over_epochs, *site) for site in sites]:
+    for run in [in_background(loop_over_epochs, *site, rows[0]) for site in sites]:
         # An eighth of 64 and seven eighths of 448 are 400 rows, or 50 batches.
         first, second, third = run.result()
         assert (len(first), len(second), len(third)) == (50, 50, 50)
