@@ -14,6 +14,8 @@ from .plan import Machine, Plan
 from .script import ScriptNode
 from .waiting import tell, until
 
+NOT_STORED = "has not stored this change yet"
+
 
 class Session:
     def __init__(self, plan: Plan) -> None:
@@ -136,6 +138,13 @@ class Session:
         answer = await self.order(self.owner, f"change {flags}", *reasons)
         changes = [one for one in answer if "change" in one]
         self.wanted |= {one["change"]: one.get("value") for one in changes}
+
+        async def is_stored() -> bool:
+            return NOT_STORED not in str(await self.order(self.owner, f"change {flags}", "nothing was changed"))
+
+        # The warning says that a restart would lose the change, so the owner repeats it until it is safe.
+        if NOT_STORED in str(changes):
+            await until(f"`change {flags}` is stored", is_stored, 3)
         return changes
 
     async def insist(self, flags: str, *reasons: str) -> None:
