@@ -2,7 +2,7 @@
 
 import subprocess
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import engine_checks as engines
@@ -280,7 +280,7 @@ RELEASE_PARTS = {
         checks.install,
         minutes=65,
     ),
-    "limits/disk": limit("disk --heights=100000"),
+    "limits/disk": replace(limit("disk --heights=100000"), minutes=17),
     "gpu-self-test": Part(
         "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. With cooperative "
         "matrices, 300 steps end within 0.01 of the loss in f32.",
