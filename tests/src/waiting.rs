@@ -109,7 +109,8 @@ fn a_copy_of_a_running_folder_is_detected_and_the_other_continues() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 3].map(|()| internet.link(Families::V4).unwrap());
     let [creator, member, second] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.creates("");
+    // A fast machine would complete the usual session before the copy is detected.
+    let (mut new, invitation) = creator.creates("--forever");
     let mut join = takes_part(&member, &invitation, &mut new);
     join.signal(libc::SIGINT);
     assert_eq!(join.wait(), Some(0));
