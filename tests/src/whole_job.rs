@@ -166,13 +166,16 @@ fn a_job_continues_for_an_epoch_on_other_data_and_from_its_adapter() {
     };
     let loss =
         |session: &str, data: &str| json(&format!("eval {session} --data {data}"))["loss"].as_f64().unwrap();
-    let first = train(
-        "one --from model --data chats.jsonl --lora 4 --learning-rate 2e-2 --batch 2 --epochs 2 --period 2",
-    );
+    // With the default codec, rounds follow the clock. A fast machine then ends so small a job in two of them, which carry
+    // too little of what it has learned. With this one, every round has two steps.
+    let recipe = "--lora 4 --learning-rate 2e-2 --batch 2 --period 2 --codec f32 --seed 1";
+    let first = train(&format!("one --from model --data chats.jsonl --epochs 2 {recipe}"));
     let second = train("two --from one --epochs 1");
-    assert!((1.3..1.7).contains(&(second as f64 / first as f64)), "{first} {second}");
+    let (epoch, round) = (90 * 16, 2 * 2 * 16);
+    assert_eq!([first, second], [2, 3].map(|epochs| u64::next_multiple_of(epochs * epoch, round)));
     train("three --from two --data other.jsonl");
-    assert!(loss("three", "other.jsonl") < loss("two", "other.jsonl") - 0.5);
+    let [before, after] = ["two", "three"].map(|session| loss(session, "other.jsonl"));
+    assert!(after < before / 2.0, "{before} {after}");
     Outcome::of(&mut command(home, "peer", "verify three")).done();
 
     // The adapter's session has a higher rank, and hardly learns.
