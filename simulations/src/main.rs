@@ -110,9 +110,9 @@ enum AnyTable {
     #[command(
         after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe speedup is the \
          time that one tuned machine needs to reach the peers' final validation loss, divided by the peers' time. The \
-         whole table takes about an hour on one core. --check requires speedups of 3.2, 10 and 18 of 4, 16 and 64 \
-         peers, and an estimate within 25%. With --from, it requires 0.9 of one peer, and of four peers 2 for lora, 2.5 for \
-         lora-8b and 1.5 for full-0.6b; 16 peers must reach 3.5 for lora-8b."
+         whole table takes about an hour on one core. --check requires speedups of 3.2, 10 and 18 for 4, 16 and 64 \
+         peers, and an estimate within 25%. With --from, it requires 0.9 for one peer. Four peers must reach 2 with lora, \
+         2.5 with lora-8b and 1.5 with full-0.6b, and 16 peers 3.5 with lora-8b."
     )]
     Worth(worth::Arguments),
     #[command(flatten)]

@@ -83,8 +83,8 @@ impl fmt::Display for Misfit {
             ),
             Misfit::Slot { bytes, drawn: selected, blob, slowest, longest } => write!(
                 f,
-                "slowest link: a slot's {} contributions of {} total {} with overhead and take {} s at \
-                 the session's minimum bandwidth of {}/s (`slowest_link`), but a slot times out after \
+                "slowest link: a round's {} contributions of {} total {} with overhead and take {} s at \
+                 the session's minimum bandwidth of {}/s (`slowest_link`), but a round times out after \
                  {longest} s (`deadline.maximum`)",
                 selected.saturating_sub(1),
                 size(*blob),

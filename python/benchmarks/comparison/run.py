@@ -98,14 +98,16 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=1)
     args = parser.parse_args()
 
-    print("| Library and options | Lines | MB sent per peer | Seconds | Validation loss |\n|---|---|---|---|---|")
+    print("| Library and options | Lines | MB sent per peer | Seconds | MB per second | Validation loss |")
+    print("|---|---|---|---|---|---|")
     for contender in args.contenders:
         library, options = contender.split(maxsplit=1)
         settings = {**vars(args), "options": json.loads(options)}
         runs = [measure(library, {**settings, "seed": seed}) for seed in range(args.seeds)]
         sent, seconds = (statistics.mean(run[key] for run in runs) for key in ("megabytes", "seconds"))
         losses = ", ".join(f"{run['loss']:.3f}" for run in runs)
-        print(f"| {contender} | {lines_of(library)} | {sent:.1f} | {seconds:.0f} | {losses} |", flush=True)
+        traffic = f"{sent:.1f} | {seconds:.0f} | {sent / seconds:.3f}"
+        print(f"| {contender} | {lines_of(library)} | {traffic} | {losses} |", flush=True)
 
 
 if __name__ == "__main__":

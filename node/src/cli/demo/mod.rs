@@ -301,7 +301,7 @@ fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
     let fitting = (slots - 1).next_multiple_of(fragments.into()) + 1;
     if fitting != slots && method.set_fragments(1) {
         output.note(&format!(
-            "note: to stop after exactly {slots} slots, the model is exchanged in one piece; use --slots \
+            "note: to stop after exactly {slots} rounds, the model is exchanged in one piece; use --slots \
              {fitting} to keep its {fragments} fragments"
         ));
     }
