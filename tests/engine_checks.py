@@ -60,7 +60,7 @@ def torchft() -> Findings:
     install(f"--constraint={folder / 'requirements.txt'}", "torchft")
     tuned = 'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}'
     rows = (r"(driftless) \{\}", r'driftless \{"(period)"', "(torchft)")
-    figures = [rf"^\| {row}" + r".* \| {megabytes} \| {seconds} \| {rate} \| {loss} \|$" for row in rows]
+    figures = [rf"^\| {row}" + r".* \| {megabytes} \| {seconds} \| {loss} \|$" for row in rows]
     yield from run("python3", folder / "run.py", "driftless {}", 'driftless {"period": 50}', tuned, figures=figures)
 
 

@@ -93,21 +93,20 @@ def main() -> None:
     parser.add_argument("contenders", nargs="*", default=CONTENDERS, help="a library and its options as JSON")
     parser.add_argument("--peers", type=int, default=4)
     parser.add_argument("--steps", type=int, default=1000, help="per peer")
+    parser.add_argument("--pace", type=float, default=10, help="the most steps that a peer takes in a second")
     parser.add_argument("--period", type=int, default=50, help="the steps in a round of torchft and hivemind")
     parser.add_argument("--upload", default="10mbit", help="per peer")
     parser.add_argument("--seeds", type=int, default=1)
     args = parser.parse_args()
 
-    print("| Library and options | Lines | MB sent per peer | Seconds | MB per second | Validation loss |")
-    print("|---|---|---|---|---|---|")
+    print("| Library and options | Lines | MB sent per peer | Seconds | Validation loss |\n|---|---|---|---|---|")
     for contender in args.contenders:
         library, options = contender.split(maxsplit=1)
         settings = {**vars(args), "options": json.loads(options)}
         runs = [measure(library, {**settings, "seed": seed}) for seed in range(args.seeds)]
         sent, seconds = (statistics.mean(run[key] for run in runs) for key in ("megabytes", "seconds"))
         losses = ", ".join(f"{run['loss']:.3f}" for run in runs)
-        traffic = f"{sent:.1f} | {seconds:.0f} | {sent / seconds:.3f}"
-        print(f"| {contender} | {lines_of(library)} | {traffic} | {losses} |", flush=True)
+        print(f"| {contender} | {lines_of(library)} | {sent:.1f} | {seconds:.0f} | {losses} |", flush=True)
 
 
 if __name__ == "__main__":

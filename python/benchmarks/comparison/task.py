@@ -49,6 +49,7 @@ class Task:
         self.dataset = TensorDataset(text[:split].unfold(0, CONTEXT + 1, 1))
         self._validation = text[split:].unfold(0, CONTEXT + 1, CONTEXT)
         self._begun: float | None = None
+        self._next_step = 0.0
 
     def _wait_for_peers(self, stage: str) -> None:
         Path(self.settings.folder, f"{stage}-{self.settings.rank}").touch()
@@ -65,6 +66,9 @@ class Task:
 
     def backward(self, rows: torch.Tensor, progress: float) -> torch.Tensor:
         """Computes the gradients, and sets the learning rate of a cosine schedule."""
+        # Driftless sets its rounds by time, so without a pace the results would depend on the machine's speed.
+        time.sleep(max(0, self._next_step - time.monotonic()))
+        self._next_step = time.monotonic() + 1 / self.settings.pace
         self._begun = self._begun or time.monotonic()
         self.optimizer.param_groups[0]["lr"] = LEARNING_RATE * (0.55 + 0.45 * math.cos(math.pi * progress))
         self.optimizer.zero_grad()
