@@ -1,14 +1,10 @@
-"""The builds that the checks use: one for all tests, an optimized one, and those of released commits."""
+"""The builds that the checks use: one for all tests, and an optimized one."""
 
 import os
-import shutil
-import subprocess
 from pathlib import Path
 
-from needs import ROOT, TARGET
+from needs import ROOT
 
-# The latest release. Its public items include those of all earlier ones.
-RELEASE = "247f8582"
 # The whole workspace is always selected, so that libraries keep their features and are built once.
 WORKSPACE = ["--workspace", "--features", "driftless-sim/mutants"]
 OPTIMIZED = ("protocol", "compute", "sim")
@@ -36,26 +32,3 @@ def cargo(verb: str, *words: str) -> list[str]:
 def tests_of_crate(folder: str, *words: str) -> list[str]:
     """Builds the unit tests of one crate incrementally, with only the crates that it depends on, and runs them."""
     return ["cargo", "test", f"--manifest-path={ROOT / folder / 'Cargo.toml'}", *QUICK_TO_COMPILE, "--lib", *words]
-
-
-def released_source(commit: str) -> Path:
-    """A folder with the files of a commit."""
-    folder = TARGET / "released" / commit / "source"
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-    # With the commit's own file times, cargo could take what it has built from later files for up to date.
-    subprocess.run(["tar", "-xmf", "-"], input=archive, cwd=folder, check=True)
-    return folder
-
-
-def released_program(commit: str = RELEASE) -> Path:
-    """The `driftless` of a commit. It is built once, beginning with the dependencies of today's release build."""
-    program = TARGET / "released" / commit / "driftless"
-    if not program.exists():
-        source = released_source(commit)
-        shutil.copytree(TARGET / "release", source / "target/release", ignore=shutil.ignore_patterns("*driftless*"))
-        subprocess.run([*RELEASE_BUILD, "--bin=driftless", "--target-dir=target"], cwd=source, check=True)
-        (source / "target/release/driftless").rename(program)
-        shutil.rmtree(source)
-    return program

@@ -9,9 +9,7 @@ import engine_checks as engines
 import long_checks as checks
 import macos_check
 import readme_worth
-import real_sessions as sessions
 import stored_runs
-from builds import RELEASE, released_program
 from engine_checks import VALIDATION_LAYER, build_unit_tests
 from findings import Findings, run
 from needs import ROOT
@@ -76,19 +74,7 @@ QUICK_PARTS = {
     "chaos/8": chaos(8),
 }
 
-COMPATIBILITY = {
-    **{
-        f"mixed-releases/{name}": Part(
-            f"Real nodes of {RELEASE} and of today end with one digest, in a session that the older one created.",
-            partial(sessions.mixed_releases, is_private),
-            build=released_program,
-        )
-        for name, is_private in (("text", False), ("sites", True))
-    },
-    "signatures": Part(
-        f"No public signature of the library crates differs from that at {RELEASE}.",
-        partial(run, "python3", ROOT / "tests/signatures.py", RELEASE, figures=["^{signatures} signatures"]),
-    ),
+SOURCES = {
     "rustdoc": Part("The API documentation builds without a warning.", checks.api_documents),
     "dependencies": Part(
         "`cargo deny` accepts the dependencies' licences and sources.",
@@ -298,5 +284,5 @@ RELEASE_PARTS = {
     ),
 }
 
-USUAL_PARTS = COMPATIBILITY | FAULTS | LARGE_SESSIONS | METHODS | WORTH | LINKS_AND_LIMITS | SITES_AND_SCRIPTS | PROGRAM
+USUAL_PARTS = SOURCES | FAULTS | LARGE_SESSIONS | METHODS | WORTH | LINKS_AND_LIMITS | SITES_AND_SCRIPTS | PROGRAM
 PARTS = USUAL_PARTS | RELEASE_PARTS

@@ -6,9 +6,10 @@ import subprocess
 
 import pytest
 import torch
-from helpers import PYTHON, command, contributions, python, result_of, take_step
+from helpers import PYTHON, command, contributions, linear, python, regression, result_of, take_step
 from image_classifier import accuracy, cnn, read_mnist
 from torch import nn
+from torch.utils.data import TensorDataset
 from torchrun_group import task
 
 import driftless
@@ -118,3 +119,12 @@ def test_two_trainers_end_with_one_model(folders, pretrained, text, tmp_path):
         (folder / "model.safetensors").read_bytes() for folder in (tmp_path / "0", tmp_path / "1", pretrained)
     )
     assert first == second != before
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/organizers/python.md"])
+def test_the_first_example_of_the_manual(page, folders):
+    code = (PYTHON.parent / page).read_text().split("```python")[1].split("```")[0]
+    (x, y, _), (model, optimizer) = regression(4096).tensors, linear()
+    names = {"model": model, "optimizer": optimizer, "dataset": TensorDataset(x, y[:, None]), "criterion": nn.MSELoss()}
+    exec(code.replace("epochs=3", "epochs=3, dir=folder"), {**names, "driftless": driftless, "folder": folders[0]})
+    assert nn.functional.mse_loss(model(x).flatten(), y) < y.var() / 10

@@ -40,10 +40,8 @@
 //! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
 //! | `bad_input` | every wrong file, word and port has an error of its own |
-//! | `documents` | their commands run, and so do those of earlier releases; their links and paths exist; the README's figures are the manual's |
+//! | `documents` | their commands run; their links and paths exist; the README's figures are the manual's |
 //! | `terminal` | output that is lost, a hang-up, commands to paste, units |
-//! | `released_api` | no process: what the library crates offered is still there, and no exhaustive type has grown |
-//! | `released_engine` | an engine of fad18c7e trains on under a scaled learning rate |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
 #![allow(unreachable_pub, reason = "a program has no public API")]
@@ -76,11 +74,6 @@ mod privacy;
 mod private_data;
 mod reach;
 mod real_and_simulated;
-#[rustfmt::skip]
-#[path = "released/api.rs"]
-mod released_api;
-#[path = "released/engine.rs"]
-mod released_engine;
 mod restricted_networks;
 mod same_settings;
 mod silos;

@@ -1,4 +1,4 @@
-//! Short runs of `driftless-measure`, and the earlier names of its subcommands.
+//! Short runs of `driftless-measure`.
 
 use std::env;
 use std::process::Command;
@@ -7,19 +7,16 @@ use driftless_tests::hosts::Internet;
 use driftless_tests::peers::program::{self, LONG_TIMEOUT, Outcome};
 use serde_json::Value;
 
-/// Runs `driftless-WORDS`. Without `CARGO`, a launcher does not try to build what cargo has just built.
-fn launch(words: &str) -> Outcome {
-    let (name, arguments) = words.split_once(' ').unwrap();
-    let mut command = Command::new(program::path().with_file_name(format!("driftless-{name}")));
-    Outcome::within(LONG_TIMEOUT, command.args(arguments.split(' ')).env_remove("CARGO"))
+fn measure(words: &str) -> Outcome {
+    let mut command = Command::new(program::path().with_file_name("driftless-measure"));
+    Outcome::within(LONG_TIMEOUT, command.args(words.split(' ')))
 }
 
 #[test]
 fn five_kills_lose_nothing() {
     // Over TCP the end of a process is noticed at once, which saves this test half a minute.
     let text =
-        launch("measure torture --json --seed 42 --kills 4 --double-kills 1 --period 2 --batch 2 --tcp")
-            .done();
+        measure("torture --json --seed 42 --kills 4 --double-kills 1 --period 2 --batch 2 --tcp").done();
     let summary: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     assert_eq!(summary["event"], "summary");
     let faults = &summary["faults"];
@@ -37,7 +34,7 @@ fn two_peers_on_slow_links_are_compared_with_their_plan() {
     // Allow any difference, since the machine is busy with other tests.
     let options =
         "--model gpt:tiny --peers 2 --methods sparse-loco --period 4 --slots 3 --skip 1 --allowed 100";
-    let object = launch(&format!("measure throttled --json {options}")).object();
+    let object = measure(&format!("throttled --json {options}")).object();
     let share = &object["utilization"];
     for name in ["measured", "planned"] {
         let share = share[name].as_f64().unwrap();
@@ -52,7 +49,7 @@ fn two_peers_on_slow_links_are_compared_with_their_plan() {
 fn seven_peers_with_an_encoded_mean_survive_a_killed_voter_and_replay() {
     let Some(_) = Internet::permitted() else { return };
     // Allow any traffic, since the machine is busy with other tests.
-    let outcome = launch("measure crowd --peers 7 --slots 2 --model gpt:2-2-64-32 --allowed 100");
+    let outcome = measure("crowd --peers 7 --slots 2 --model gpt:2-2-64-32 --allowed 100");
     assert!(outcome.done().contains("verify --replay passes"));
 }
 
@@ -62,7 +59,7 @@ fn a_download_continues_after_an_outage() {
     if let Err(error) = std::fs::File::options().write(true).open("/dev/net/tun") {
         return driftless_tests::skip(format!("/dev/net/tun: {error}"));
     }
-    assert!(launch("measure links outage").done().contains("it continued"));
+    assert!(measure("links outage").done().contains("it continued"));
 }
 
 /// One pair needs only `new` and `join`, one a STUN server and a reply, and one a relay.
@@ -74,27 +71,7 @@ fn three_pairs_of_homes_follow_the_printed_steps_to_one_digest() {
             return driftless_tests::skip(format!("{program} is not installed"));
         }
     }
-    let outcome = launch("measure homes --stun-first upnp,carrier plain,shifted carrier,ipv6");
+    let outcome = measure("homes --stun-first upnp,carrier plain,shifted carrier,ipv6");
     println!("{}", outcome.stdout);
     assert_eq!(outcome.code, Some(0), "{}", outcome.stderr);
-}
-
-#[test]
-fn the_earlier_programs_keep_their_flags_and_exit_codes() {
-    for (words, code) in [
-        ("bytes --peers 8 --program /nowhere", 1),
-        ("crowd --peers 5 --voters 5", 1),
-        ("houses /nowhere.csv --splits 2", 1),
-        ("limits disk --heights 10 --help", 0),
-        ("machines plain --repeat 2 --help", 0),
-        ("silos fedavg --kills 2 --help", 0),
-        ("stalls paused --seconds 1 --help", 0),
-        ("throttled --methods co2 --period 3,4", 2),
-        ("throttled --program /nowhere", 1),
-        ("torture --peers 3", 2),
-        ("torture --kills 1 --program /nowhere", 1),
-    ] {
-        let outcome = launch(words);
-        assert!(outcome.code == Some(code) && !outcome.stderr.contains("cannot run"), "{words}: {outcome:?}");
-    }
 }

@@ -199,13 +199,6 @@ fn every_command_of_driftless_runs_as_written() {
     }
 }
 
-#[test]
-fn the_command_lines_of_earlier_releases_still_work() {
-    for release in include_str!("../released/commands.md").split("\n## ").skip(1) {
-        assert!(Reader::with_own_files().follows(release) >= 5, "{release}");
-    }
-}
-
 /// These take minutes to hours, or never end. A trailing `--help` succeeds only if everything before it parses.
 #[test]
 fn the_other_programs_understand_their_commands() {

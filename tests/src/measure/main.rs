@@ -44,7 +44,6 @@ enum Measurement {
     Homes(homes::Arguments),
     Bytes(bytes::Arguments),
     Silos(silos::Arguments),
-    #[command(alias = "houses")]
     Pooled(pooled::Arguments),
 }
 

@@ -1,3 +1,0 @@
-//! The earlier name of `driftless-measure crowd`.
-
-include!("../launcher.rs");

@@ -1,3 +1,0 @@
-//! The earlier name of `driftless-measure limits`.
-
-include!("../launcher.rs");

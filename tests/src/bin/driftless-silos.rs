@@ -1,3 +1,0 @@
-//! The earlier name of `driftless-measure silos`.
-
-include!("../launcher.rs");
