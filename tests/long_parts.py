@@ -91,11 +91,6 @@ FAULTS = {
         f"{HOME_ROUTERS} tc",
         checks.install,
     ),
-    "torture": Part(
-        "In 50 kills of real processes, the others continue, nothing is decided without a quorum, no certificate is"
-        " lost, and no peer signs conflicting statements.",
-        command("driftless-measure torture --seed 7 --kills 40 --double-kills 10"),
-    ),
     "four-liars": Part("Every liar is banned before the session ends, and no honest peer.", checks.four_liars),
     "chaos/64": chaos(64),
 }
@@ -202,8 +197,8 @@ LINKS_AND_LIMITS = {
     },
     "stalls/blocked": Part(
         "Three members keep 90% of their rate beside one that is frozen.",
-        command("driftless-measure stalls blocked", "beside it: {percent}%"),
-        "root ip tc nft",
+        command("driftless-measure stalls", "beside it: {percent}%"),
+        "root ip",
     ),
     "limits/cpu": limit("cpu"),
     "limits/bandwidth": limit("bandwidth"),

@@ -1,11 +1,11 @@
 """Measures the README's headline: the speedup of four real nodes on home links, in the tutorial's session."""
 
 import contextlib
+import ctypes
 import math
 import shutil
 import statistics
 import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +13,7 @@ from pathlib import Path
 import long_record
 import tomllib
 from findings import Figure, Findings, figures_and_failures, results, within
-from needs import ROOT
+from mishaps import network
 from real_sessions import LOCAL, TEXT, Node, finish
 
 NEW = "new plays --data=text.txt --seed=1"
@@ -24,6 +24,8 @@ ONE_WAY_SECONDS, LATE_SECONDS = 0.05, 10
 BATCH, TOKENS = 16, (2_000_000, 3_000_000)
 # The runs have the single machine's seed, and differ because the timing of real processes does.
 RUNS = 3
+# From linux/sched.h.
+CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 
 
 def final_loss(node: Node) -> float:
@@ -46,14 +48,25 @@ def tokens_alone(loss: float, losses: list[float]) -> float:
     return TOKENS[0] * math.pow(TOKENS[1] / TOKENS[0], (losses[0] - loss) / (losses[0] - losses[1]))
 
 
+def new_homes(count: int) -> list[network.Home]:
+    """Moves this process to a network of its own, with this many hosts. Their mounts end with it."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "cannot create namespaces")
+    network.shell("mount --make-rprivate /")
+    network.build_core()
+    return [network.Home(number, "none", ONE_WAY_SECONDS, None) for number in range(count)]
+
+
 def one_run(single_losses: list[float]) -> Findings:
     """The single machine is charged only for its tokens, at any batch size."""
     shutil.copy(TEXT, "text.txt")
     manifest = tomllib.loads(subprocess.check_output(f"driftless --dir=0 {NEW} --print-manifest".split(), text=True))
     step = manifest["training"]["batch"] * manifest["model"]["gpt"]["context"]
 
+    homes = new_homes(4)
+
     def start(number: int, words: str) -> Node:
-        host = [sys.executable, str(ROOT / "python/benchmarks/delayed_host.py"), ".", f"{number}", f"{ONE_WAY_SECONDS}"]
+        host = ["nsenter", f"--net={homes[number].host}"]
         home = f"--up=20Mbit --down=100Mbit --least-step={step * 10**6 // SPEED}"
         return Node(f"{number}", [*host, "driftless"], f"{words} {home}")
 

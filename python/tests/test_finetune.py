@@ -83,7 +83,7 @@ def test_two_peers_fine_tune_a_whole_model_with_the_printed_commands(kind, flags
     create, join = (shlex.split(line)[3:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
 
     # The joiner learns the validation set from the session.
-    creator = lines_of(*create, "--start-with", 2, *["--validation", "5%"] * bool(flags))
+    creator = lines_of(*create, "--min-sites", 2, *["--validation", "5%"] * bool(flags))
     join[join.index("INVITATION")] = next(line for line in creator if line.startswith("invitation: ")).split()[1]
     joiner = lines_of(*join, "--dir", folders[1], "--out", "theirs", *["--adapters"] * bool(flags))
     for peer in (joiner, creator):

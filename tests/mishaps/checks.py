@@ -12,6 +12,9 @@ from .waiting import TIMEOUT, clock, expect, tell, until
 
 # No mishap justifies these words in a log.
 ALARMS = ["panicked", "Traceback", "is in use", "has forked", "training stopped", "ignoring the checkpoint"]
+ALARMS += ["equivocated", "the certified block at height", "rebuilding the state"]
+# Only an old copy of a folder justifies these.
+BARRED = "signs nothing more"
 # Only a wrecked model justifies these.
 SIGNS_OF_DAMAGE = ["far longer"]
 # The script's gradients are below 10, unless its weights are damaged.
@@ -160,8 +163,38 @@ def records_agree(session: Session) -> int:
     digests: dict[int, str] = {}
     alarms = ALARMS + SIGNS_OF_DAMAGE * (not session.damaged_until)
     for node in session.nodes:
+        expect(node is session.restored or BARRED not in node.log() + node.warnings(), f"{node} {BARRED}")
         for line in node.log().splitlines():
             expect(not any(alarm in line for alarm in alarms), f"{node} has logged: {line}")
-        for height, digest in node.heads | {(block["height"], block["digest"]) for block in node.events("block")}:
+        for height, digest in node.certificates():
             expect(digests.setdefault(height, digest) == digest, f"{node} has another digest at height {height}")
     return max(digests)
+
+
+def certificates_are_kept(nodes: list[Node], chains: list[list[Object]]) -> None:
+    """The folders have one block at each height, and every reported height is among them unless the chain is cut."""
+    blocks: dict[int, Object] = {}
+    for node, chain in zip(nodes, chains, strict=True):
+        for block in chain:
+            known = blocks.setdefault(block["height"], block)
+            expect(known["block"] == block["block"], f"{node} has stored another block at height {block['height']}")
+    for node in nodes:
+        for height, digest in node.certificates():
+            is_kept = height < chains[0][0]["height"] or blocks.get(height, {}).get("digest") == digest
+            expect(is_kept, f"no folder has the certificate that {node} has reported for height {height}")
+
+
+def nothing_is_signed_twice(nodes: list[Node], chains: list[list[Object]]) -> None:
+    """A key has one update for each slot, which is counted at most once, and no block convicts it of two statements."""
+    roots: dict[tuple[str, int, int], str] = {}
+    for node in nodes:
+        for update in node.events("announced"):
+            signed = (node.key, update["stream"], update["ordinal"])
+            expect(roots.setdefault(signed, update["root"]) == update["root"], f"two updates were signed for {signed}")
+    heights: dict[tuple[str, int, int], int] = {}
+    for block in (block for chain in chains for block in chain):
+        expect(not block["convicted"], f"block {block['height']} convicts {block['convicted']}")
+        for slot, update in ((slot, update) for slot in block["closed"] for update in slot["counted"]):
+            signed, root = (update["member"], slot["stream"], slot["slot"]), update["root"]
+            expect(not root or roots.setdefault(signed, root) == root, f"another update was counted for {signed}")
+            expect(heights.setdefault(signed, block["height"]) == block["height"], f"{signed} was counted twice")

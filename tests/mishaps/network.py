@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from .waiting import until
-from .wire import Wire
 
 # The core's own address, at which the STUN server and the bootstrap node listen.
 SERVERS = "5.0.0.1"
@@ -83,6 +82,22 @@ async def serve(name: str, command: str, port: int) -> subprocess.Popen[bytes]:
         server = subprocess.Popen(command.split(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     await until(f"{name} listens", lambda: f":{port:04X} " in Path(f"/proc/{server.pid}/net/udp").read_text(), 0.1)
     return server
+
+
+class Wire:
+    """A network device that delays and loses packets, because not every kernel has netem."""
+
+    def __init__(self, name: str, delay: float) -> None:
+        command = ["driftless-measure", "wire", name]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.set(delay)
+
+    def set(self, delay: float, loss: float = 0) -> None:
+        """Returns once each packet takes this many seconds, and this share of them is lost."""
+        assert self._process.stdin and self._process.stdout
+        print([delay, loss], file=self._process.stdin, flush=True)
+        if not self._process.stdout.readline():
+            raise RuntimeError("`driftless-measure wire` has failed")
 
 
 class Home:

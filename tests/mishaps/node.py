@@ -140,6 +140,13 @@ class Node:
         with open(f"{self}.events") as lines:
             yield from (json.loads(line) for line in lines if f'"event":"{name}"' in line and line.endswith("\n"))
 
+    def certificates(self) -> set[tuple[int, str]]:
+        """Each height and digest that it has reported."""
+        return self.heads | {(block["height"], block["digest"]) for block in self.events("block")}
+
+    def warnings(self) -> str:
+        return "\n".join(warning["text"] for warning in self.events("warning"))
+
     def log(self) -> str:
         return Path(f"{self}.log").read_text()
 

@@ -170,9 +170,9 @@ async def reboot(session: Session, node: Node, mishap: Mishap) -> None:
 async def lag(session: Session, node: Node, mishap: Mishap) -> None:
     wire = node.home.wire
     assert wire
-    wire.delay, wire.loss = 0.2 + mishap.choice, 0.05
+    wire.set(0.2 + mishap.choice, loss=0.05)
     await asyncio.sleep(mishap.seconds)
-    wire.delay, wire.loss = node.machine.delay, 0
+    wire.set(node.machine.delay)
 
 
 async def router(session: Session, node: Node, mishap: Mishap) -> None:

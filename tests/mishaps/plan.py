@@ -25,6 +25,7 @@ OF_A_HOME = ["reboot", "reboot", "lan", "ipv6"]
 # These happen to the node that is the owner at that time.
 OF_THE_OWNER = ["rollback", "best", "rate", "typo", "period", "hold"]
 RESTARTS = {"kill", "stutter", "interrupt", "blackout", "leave"}
+DRILLS = ["lost_quorum", "old_copy"]
 HOUR = 3600
 
 
@@ -62,6 +63,8 @@ class Plan:
     mishaps: tuple[Mishap, ...] = ()
     # After all of those, the creator gets a new public `address`, or one in its `lan`.
     creators_move: str | None = None
+    # One of `drills`, once the session has recovered.
+    drill: str | None = None
 
     @property
     def all_keep_pace(self) -> bool:
@@ -109,6 +112,7 @@ class Plan:
     def __str__(self) -> str:
         traits = [name for name in ("creator_only_votes", "somebody_misses_the_end") if getattr(self, name)]
         traits += [f"the creator moves by {self.creators_move}"] * bool(self.creators_move)
+        traits += [f"the drill {self.drill}"] * bool(self.drill)
         lines = [f" n{number} {machine}" for number, machine in enumerate(self.machines)]
         lines += [f"{number:3} {mishap}" for number, mishap in enumerate(self.mishaps)]
         return "\n".join([", ".join([self.kind_name, self.layout, *traits]), *lines])
@@ -182,6 +186,8 @@ def draw_plan(seed: int, seconds: float) -> Plan:
         draw_machines(draw, kind, layout),
         creator_only_votes=draw.random() < 0.3 and not kind.is_private,
         somebody_misses_the_end=draw.random() < 0.3 and kind.creator_stays,
+        # Drills read a node's events, which a script does not pass on. A copied folder forfeits its privacy budget.
+        drill=None if kind.is_script or kind.has_budget else DRILLS[seed // len(KINDS) % len(DRILLS)],
     )
     late = [Mishap(0, "late", len(plan.machines) - 1, round(draw.uniform(0, seconds), 1), 0)] * (draw.random() < 0.5)
     plan = replace(plan, mishaps=(*late, *draw_mishaps(draw, plan, seconds, mean_gap=4)))

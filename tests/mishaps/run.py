@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import checks, of_machines, of_owners, usage
+from . import checks, drills, of_machines, of_owners, usage
 from .node import Object
 from .plan import OF_A_HOME, OF_THE_SURROUNDINGS, Mishap, Plan
 from .session import Session
@@ -112,6 +112,9 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
     await asyncio.gather(admit_friend(session, healed), checks.all_are_counted(session, healed))
     await checks.paths_are_shown(session)
     await checks.validation_is_pooled(session)
+    if drill := session.plan.drill:
+        await getattr(drills, drill)(session)
+        await checks.take_part(session.nodes, 1, f"after the drill {drill}")
 
     tell("the owner ends the session")
     await end(session)
@@ -120,6 +123,9 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
         await checks.budget_holds(session, node)
         await checks.rows_suffice(session, node)
     figures["blocks"] = checks.records_agree(session)
+    chains = [[block for block in await node.ask("history") if block["event"] == "height"] for node in session.nodes]
+    checks.certificates_are_kept(session.nodes, chains)
+    checks.nothing_is_signed_twice(session.nodes, chains)
     leaks = [f"{name}'s {leak}" for name, sixths in figures["usage"].items() for leak in usage.leaks(sixths)]
     expect(not leaks, "; ".join(leaks))
 

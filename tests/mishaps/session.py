@@ -38,6 +38,8 @@ class Session:
         self.untrained_loss = 0.0
         # States up to this height may have a model that was wrecked on purpose.
         self.damaged_until = 0
+        # This node has been started from an old copy of its folder.
+        self.restored: Node | None = None
         self.tasks = asyncio.TaskGroup()
 
     async def create(self, seed: int) -> None:

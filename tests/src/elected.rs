@@ -35,7 +35,7 @@ fn a_committee_grows_to_four_and_three_continue_without_the_creator() {
         .map(|name| {
             let peer = dir(name);
             let join = ["join", &invitation, "--dir", text(&peer), "--listen", LISTEN];
-            Running::start(join.into_iter().chain(["--threads", "1", "--stand"]))
+            Running::start(join.into_iter().chain(["--threads", "1", "--candidate"]))
         })
         .into();
     let grown = new.event("seats");

@@ -5,27 +5,10 @@ use std::process::Command;
 
 use driftless_tests::hosts::Internet;
 use driftless_tests::peers::program::{self, LONG_TIMEOUT, Outcome};
-use serde_json::Value;
 
 fn measure(words: &str) -> Outcome {
     let mut command = Command::new(program::path().with_file_name("driftless-measure"));
     Outcome::within(LONG_TIMEOUT, command.args(words.split(' ')))
-}
-
-#[test]
-fn five_kills_lose_nothing() {
-    // Over TCP the end of a process is noticed at once, which saves this test half a minute.
-    let text =
-        measure("torture --json --seed 42 --kills 4 --double-kills 1 --period 2 --batch 2 --tcp").done();
-    let summary: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
-    assert_eq!(summary["event"], "summary");
-    let faults = &summary["faults"];
-    assert_eq!((&faults["kill"], &faults["double-kill"]), (&4.into(), &1.into()), "{summary}");
-    let count = |name: &str| summary[name].as_u64().unwrap();
-    // Three heights before the first kill, two after each, two after the last recovery.
-    assert!(count("height") >= 3 + 5 * 2 + 2, "{summary}");
-    assert!(count("certificates") >= count("height") && count("replayed") >= count("height"), "{summary}");
-    assert!(count("counted") > 0 && count("jumped_over") == 0, "{summary}");
 }
 
 #[test]

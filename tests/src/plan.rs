@@ -77,7 +77,7 @@ fn the_default_method_goes_with_whatever_else_is_asked_for() {
         (&[][..], "[method.tern-loco]"),
         (&["--private"], "[method.streaming-diloco]"),
         (&["--codec", "int4"], "[method.streaming-diloco]"),
-        (&["--combine", "radial-directional"], "[method.streaming-diloco]"),
+        (&["--aggregation", "radial-directional"], "[method.streaming-diloco]"),
     ] {
         let manifest = run(new.iter().chain(more)).done();
         assert!(manifest.contains(method), "{more:?}: {manifest}");

@@ -58,7 +58,7 @@ fn sites_train_together_and_each_keeps_its_rows() {
 
     let found =
         ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private", "--seed=1"];
-    let terms = ["--model", "linear", "--start-with", "3", "--tokens", "40000", "--stop-at", "40000"];
+    let terms = ["--model", "linear", "--min-sites", "3", "--tokens", "40000", "--stop-at", "40000"];
     let mut first = Running::start(found.iter().chain(&terms).chain(&NODE));
     let created = first.event("founded");
     let [session, invitation] = ["session", "invitation"].map(|name| created[name].as_str().unwrap());

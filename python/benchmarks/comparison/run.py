@@ -1,4 +1,4 @@
-"""Trains one model with Driftless, torchft and hivemind on capped links, and prints a table.
+"""Trains one model with Driftless and torchft on capped links, and prints a table.
 
 Each peer gets a network namespace, so this needs root, iproute2 and the packages in requirements.txt.
 """
@@ -22,7 +22,6 @@ HERE = Path(__file__).parent
 CONTENDERS = [
     "driftless {}",
     'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}',
-    'hivemind {"compression": "Float16Compression"}',
 ]
 
 
@@ -94,7 +93,7 @@ def main() -> None:
     parser.add_argument("--peers", type=int, default=4)
     parser.add_argument("--steps", type=int, default=1000, help="per peer")
     parser.add_argument("--pace", type=float, default=10, help="the most steps that a peer takes in a second")
-    parser.add_argument("--period", type=int, default=50, help="the steps in a round of torchft and hivemind")
+    parser.add_argument("--period", type=int, default=50, help="the steps in a round of torchft")
     parser.add_argument("--upload", default="10mbit", help="per peer")
     parser.add_argument("--seeds", type=int, default=1)
     args = parser.parse_args()

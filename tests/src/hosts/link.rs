@@ -115,25 +115,6 @@ impl Link {
         self.core.ip(&(up + &self.routes("replace")))
     }
 
-    /// Drops all IPv4 packets between this link and another, as in a network partition.
-    pub fn separate(&self, other: &Link) -> Result<(), Failure> {
-        self.blackhole("add", other)
-    }
-
-    /// Undoes [`Link::separate`].
-    pub fn reconnect(&self, other: &Link) -> Result<(), Failure> {
-        self.blackhole("delete", other)
-    }
-
-    fn blackhole(&self, verb: &str, other: &Link) -> Result<(), Failure> {
-        let rules = |from: &Link, to: &Link| {
-            to.ipv4()
-                .map(|ip| format!("rule {verb} iif {} to {ip} blackhole\n", from.port()))
-                .unwrap_or_default()
-        };
-        self.core.ip(&(rules(self, other) + &rules(other, self)))
-    }
-
     /// Limits one direction to `rate` bytes per second with a token bucket, whose queue has the length `buffer`.
     pub fn limit(&self, direction: Direction, rate: u64, buffer: Duration) -> Result<(), Failure> {
         let (machine, device) = self.sender(direction);

@@ -43,7 +43,7 @@ pub use person::Person;
 pub use port_forwarding::Asked;
 pub use residence::{HomeKind, Residence};
 pub use server::Server;
-pub use wire::Conditions;
+pub use wire::{Conditions, Wire};
 
 /// The core network between all links. It only routes, so broadcasts do not cross it.
 pub struct Internet {

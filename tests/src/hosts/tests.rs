@@ -119,24 +119,3 @@ fn a_cable_is_pulled_and_put_back_and_an_address_changes() {
     two.send_to(b"lost", (before.to_ipv6_mapped(), PORT)).unwrap();
     reaches(&moving);
 }
-
-#[test]
-fn a_partition_drops_the_packets_between_two_links_only() {
-    let Some(internet) = Internet::permitted() else { return };
-    let links = internet.links(3).unwrap();
-    let sockets = [0, 1, 2].map(|at| listener(&links[at].end, "0.0.0.0"));
-    let send = |from: usize, to: usize, word: &str| {
-        sockets[from].send_to(word.as_bytes(), (links[to].addresses()[0], PORT)).unwrap();
-    };
-    links[0].separate(&links[1]).unwrap();
-    for (from, to) in [(0, 1), (1, 0)] {
-        send(from, to, "lost");
-        send(2, to, "third");
-        hear(&sockets[to], "third");
-    }
-    links[0].reconnect(&links[1]).unwrap();
-    for (from, to) in [(0, 1), (1, 0)] {
-        send(from, to, "again");
-        hear(&sockets[to], "again");
-    }
-}

@@ -5,8 +5,7 @@ use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rand_chacha::ChaCha8Rng;
@@ -27,8 +26,6 @@ pub struct Conditions {
     pub queue_ms: u64,
     /// What the link adds to a round trip.
     pub rtt_ms: u64,
-    /// Each packet is up to this much earlier or later, and may overtake others.
-    pub jitter_ms: u64,
     /// The share of the packets that is lost at random, in each direction.
     pub loss: f64,
 }
@@ -36,13 +33,14 @@ pub struct Conditions {
 impl Conditions {
     /// A symmetric link without loss, with a queue of 100 ms.
     pub const fn clean(megabits: f64, rtt_ms: u64) -> Conditions {
-        Conditions { megabits: [megabits; 2], queue_ms: 100, rtt_ms, jitter_ms: 0, loss: 0.0 }
+        Conditions { megabits: [megabits; 2], queue_ms: 100, rtt_ms, loss: 0.0 }
     }
 }
 
 /// Carries packets until it is dropped.
-pub(super) struct Wire {
-    is_cut: Arc<AtomicBool>,
+pub struct Wire {
+    usual: Conditions,
+    current: Arc<Mutex<Conditions>>,
 }
 
 impl Wire {
@@ -56,15 +54,31 @@ impl Wire {
             let device = machine.visit(|| tun(name)).map_err(Failure::system("a TUN device"))?;
             machine.ip(&format!("link set {name} txqueuelen 10000")).map(|()| device)
         });
-        let (devices, is_cut) = ([host?, core?], Arc::default());
-        let shared = Arc::clone(&is_cut);
-        std::thread::spawn(move || carry(devices, conditions, ChaCha8Rng::seed_from_u64(seed), &shared));
-        Ok(Wire { is_cut })
+        Ok(Wire::start([host?, core?], conditions, seed))
+    }
+
+    /// Creates one device in this thread's namespace, which gets each of its packets back.
+    pub fn looped(name: &str, conditions: Conditions) -> Result<Wire, Failure> {
+        let devices = tun(name).and_then(|device| Ok([device.try_clone()?, device]));
+        let seed = name.bytes().map(u64::from).sum();
+        Ok(Wire::start(devices.map_err(Failure::system("a TUN device"))?, conditions, seed))
+    }
+
+    fn start(devices: [File; 2], usual: Conditions, seed: u64) -> Wire {
+        let current = Arc::new(Mutex::new(usual));
+        let shared = Arc::clone(&current);
+        std::thread::spawn(move || carry(devices, &shared, ChaCha8Rng::seed_from_u64(seed)));
+        Wire { usual, current }
+    }
+
+    /// Changes the conditions for the packets that enter from now on.
+    pub fn set(&self, conditions: Conditions) {
+        *self.current.lock().expect("no thread panics with the lock") = conditions;
     }
 
     /// Drops every packet from now on, or no longer. The host gets no error.
     pub(super) fn set_cut(&self, is_cut: bool) {
-        self.is_cut.store(is_cut, Ordering::Relaxed);
+        self.set(Conditions { loss: if is_cut { 1.0 } else { self.usual.loss }, ..self.usual });
     }
 }
 
@@ -89,24 +103,23 @@ fn tun(name: &str) -> io::Result<File> {
     }
 }
 
-fn carry(mut devices: [File; 2], conditions: Conditions, mut random: ChaCha8Rng, is_cut: &Arc<AtomicBool>) {
+fn carry(mut devices: [File; 2], current: &Arc<Mutex<Conditions>>, mut random: ChaCha8Rng) {
     // SAFETY: a plain system call; on Linux it concerns this thread alone. A busy machine would otherwise add delay.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -15) };
-    let mut uniform = || f64::from(random.next_u32()) / f64::from(u32::MAX);
+    let mut uniform = || f64::from(random.next_u32()) / 2f64.powi(32);
     let (mut free, mut travelling, mut packet) = ([Instant::now(); 2], BinaryHeap::new(), [0; 2048]);
-    while Arc::strong_count(is_cut) > 1 {
+    while Arc::strong_count(current) > 1 {
         for from in 0..2 {
             while let Ok(length) = devices[from].read(&mut packet) {
-                let now = Instant::now();
+                let (now, conditions) =
+                    (Instant::now(), *current.lock().expect("no thread panics with the lock"));
                 let is_full = free[from] > now + Duration::from_millis(conditions.queue_ms);
-                if is_full || is_cut.load(Ordering::Relaxed) || uniform() < conditions.loss {
+                if is_full || uniform() < conditions.loss {
                     continue;
                 }
                 let seconds = (length + FRAMING) as f64 * 8e-6 / conditions.megabits[from];
                 free[from] = free[from].max(now) + Duration::from_secs_f64(seconds);
-                let delay =
-                    conditions.rtt_ms as f64 / 2.0 + conditions.jitter_ms as f64 * (2.0 * uniform() - 1.0);
-                let arrival = free[from] + Duration::from_secs_f64(delay.max(0.0) / 1e3);
+                let arrival = free[from] + Duration::from_millis(conditions.rtt_ms) / 2;
                 travelling.push((Reverse(arrival), 1 - from, packet[..length].to_vec()));
             }
         }

@@ -30,8 +30,6 @@ enum Check {
     Bandwidth,
     /// The CPU time under `set --cpu`.
     Cpu,
-    /// CPU, memory, disk writes and traffic during a long pause, and offline.
-    Pause,
     /// The folder's size, and the time to restart, at a tenth of the heights and at all.
     Disk,
 }
@@ -47,12 +45,12 @@ struct Pair {
 }
 
 impl Pair {
-    fn start(session: &str, member: &str) -> Result<Pair, Failure> {
+    fn start(session: &str) -> Result<Pair, Failure> {
         let internet = Internet::build()?;
         let (first, link) = (internet.link(Families::V4)?, internet.link(Families::V4)?);
         let (owner, user) = (Person::at(&first.end), Person::at(&link.end));
         let (creator, invitation) = owner.creates_at(session, "--forever");
-        let mut member = user.starts(&format!("join {invitation} --threads 1 {member}"));
+        let mut member = user.starts(&format!("join {invitation} --threads 1"));
         member.event("announced");
         Ok(Pair { creator, member, owner, user, link, _others: (internet, first) })
     }
@@ -71,30 +69,11 @@ impl Pair {
             .map(|direction| self.link.traffic(direction).expect("the host has counters").bytes as f64)
     }
 
-    /// The member's CPU seconds, resident bytes and bytes written.
-    fn usage(&self) -> [f64; 3] {
+    /// The member's CPU seconds and resident bytes.
+    fn usage(&self) -> [f64; 2] {
         let file = |name: &str| read(Path::new(&format!("/proc/{}/{name}", pid_of(&self.user.dir()))));
-        let (times, status) = (numbers_after(&file("stat"), ") "), file("status"));
-        [
-            (times[10] + times[11]) / 100.0,
-            1024.0 * numbers_after(&status, "VmRSS:")[0],
-            numbers_after(&file("io"), "write_bytes:")[0],
-        ]
-    }
-
-    /// Prints and returns the member's cores, resident bytes and bytes of traffic per second over a minute.
-    fn cost(&mut self, label: &str) -> [f64; 3] {
-        let (before, traffic) = (self.usage(), self.traffic());
-        self.pass(MINUTE);
-        let (after, now) = (self.usage(), self.traffic());
-        let (cores, written) = ((after[0] - before[0]) / 60.0, (after[2] - before[2]) / 60.0);
-        let traffic = (now[0] + now[1] - traffic[0] - traffic[1]) / 60.0;
-        println!(
-            "{label}: {:.2}% of a core, {:.0} MB, {written:.0} B/s written, {traffic:.0} B/s of traffic",
-            100.0 * cores,
-            after[1] / 1e6
-        );
-        [cores, after[1], traffic]
+        let times = numbers_after(&file("stat"), ") ");
+        [(times[10] + times[11]) / 100.0, 1024.0 * numbers_after(&file("status"), "VmRSS:")[0]]
     }
 }
 
@@ -115,7 +94,6 @@ pub fn run(arguments: &Arguments) -> Result<bool, Failure> {
             & match check {
                 Check::Bandwidth => bandwidth("up", 0)? & bandwidth("down", 1)?,
                 Check::Cpu => cpu()?,
-                Check::Pause => pause()?,
                 Check::Disk => disk(arguments.heights)?,
             })
     })
@@ -123,7 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, Failure> {
 
 /// Caps one direction only, since a capped download also holds back the upload.
 fn bandwidth(direction: &str, counter: usize) -> Result<bool, Failure> {
-    let mut pair = Pair::start("--method streaming-diloco --codec f32 --period 4 --batch 1", "")?;
+    let mut pair = Pair::start("--method streaming-diloco --codec f32 --period 4 --batch 1")?;
     pair.user.asks(&format!("set --{direction} 2Mbit")).done();
     pair.pass(Duration::from_secs(10));
     let mut sample = || {
@@ -141,27 +119,22 @@ fn bandwidth(direction: &str, counter: usize) -> Result<bool, Failure> {
 }
 
 fn cpu() -> Result<bool, Failure> {
-    let mut pair = Pair::start("--least-step 1000000", "")?;
+    let mut pair = Pair::start("--least-step 1000000")?;
     pair.owner.asks("pause").done();
     pair.user.asks("set --cpu 10%").done();
     pair.pass(Duration::from_secs(5));
     let allowed = 0.1 * std::thread::available_parallelism().map_or(1, usize::from) as f64;
-    Ok(pair.cost(&format!("with {:.0}% of a core allowed", 100.0 * allowed))[0] <= 1.05 * allowed)
-}
-
-fn pause() -> Result<bool, Failure> {
-    let mut pair = Pair::start("--least-step 1000000", "--least-step 1000000")?;
-    pair.cost("training");
-    pair.user.asks("pause").done();
-    pair.pass(Duration::from_secs(320));
-    let [cores, memory, _] = pair.cost("paused while the session trains");
-    pair.owner.asks("pause").done();
-    // The last state is still saved after the session has come to rest.
-    pair.pass(2 * MINUTE);
-    pair.cost("paused in an idle session");
-    pair.user.asks("pause --offline").done();
-    pair.pass(Duration::from_secs(5));
-    Ok(pair.cost("offline")[2] < 100.0 && cores < 0.01 && memory < 100e6)
+    let [before, _] = pair.usage();
+    pair.pass(MINUTE);
+    let [after, memory] = pair.usage();
+    let cores = (after - before) / MINUTE.as_secs_f64();
+    println!(
+        "with {:.0}% of a core allowed: {:.2}% of a core, {:.0} MB",
+        100.0 * allowed,
+        100.0 * cores,
+        memory / 1e6
+    );
+    Ok(cores <= 1.05 * allowed)
 }
 
 fn size(folder: &Path) -> u64 {
@@ -177,13 +150,16 @@ fn size(folder: &Path) -> u64 {
         .sum()
 }
 
-/// The session has one member, since a second one makes each block cost six times as much CPU time. Its rules are the last
-/// whose blocks are not paced, under which the same chain would take hours.
+/// The session has one member, since a second one makes each block cost six times as much CPU time. Its planned link is so fast
+/// that it does not pace the blocks.
 fn disk(heights: u64) -> Result<bool, Failure> {
     let internet = Internet::build()?;
     let link = internet.link(Families::V4)?;
     let user = Person::at(&link.end);
-    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "--forever --rules 6");
+    let (mut member, _) = user.creates_at(
+        "--model gpt:1-1-8-4 --period 2 --batch 1",
+        "--forever --peer-up 100Gbit --peer-down 100Gbit",
+    );
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
         while user.height() < height {

@@ -14,7 +14,7 @@ fn a_budget_waits_for_a_second_site_and_is_spent_once() {
     // Metrics need ten validation rows.
     let [ward, other, restored] =
         [(); 3].map(|()| Site::with(&patients(["age", "dose", "risk"], 0..400, 40)));
-    let (mut creator, _) = ward.create(&format!("--start-with 1 {FIVE_UPDATES}"));
+    let (mut creator, _) = ward.create(&format!("--min-sites 1 {FIVE_UPDATES}"));
     await_phrase(&mut creator, "the only member");
     assert_eq!(ward.last_line("audit ward")["released"], 0);
     ward.stop(creator);
@@ -65,7 +65,7 @@ fn a_budget_waits_for_a_second_site_and_is_spent_once() {
 #[test]
 fn a_join_whose_budget_is_refused_leaves_nothing_to_run() {
     let [ward, other] = [(); 2].map(|()| Site::new());
-    let (_creator, invitation) = ward.create("--open --method sparse-loco --start-with 2");
+    let (_creator, invitation) = ward.create("--open --method sparse-loco --min-sites 2");
     assert_refused(other.run(&format!("join {invitation} --data TABLE {FIVE_UPDATES}")), 2, "error feedback");
     other.run("run").refused(1, &["no session"]);
 }
@@ -73,7 +73,7 @@ fn a_join_whose_budget_is_refused_leaves_nothing_to_run() {
 #[test]
 fn the_audit_lists_followers_and_updates_that_no_block_counts() {
     let [ward, other, follower] = [(); 3].map(|()| Site::new());
-    let (mut creator, invitation) = ward.create("--start-with 2 --committee steward");
+    let (mut creator, invitation) = ward.create("--min-sites 2 --committee steward");
     let mut following = follower.start(&format!("join {invitation} --data TABLE --follow"));
     let mut joiner = other.start(&format!("join {invitation} --data TABLE"));
     following.event("block");

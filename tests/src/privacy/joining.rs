@@ -5,7 +5,7 @@ use super::{Site, assert_refused, await_phrase};
 #[test]
 fn a_joiner_sees_the_terms_and_is_refused_where_they_fall_short() {
     let [ward, other] = [(); 2].map(|()| Site::new());
-    let (_creator, invitation) = ward.create("--open --start-with 2 --batch 1 --period 2");
+    let (_creator, invitation) = ward.create("--open --min-sites 2 --batch 1 --period 2");
     let join = format!("join {invitation} --data TABLE");
     let terms = other.last_line(&format!("{join} --show-terms --expect-creator {}", ward.key()));
     assert_eq!((&terms["event"], &terms["creator"]), (&"terms".into(), &ward.key().into()));
@@ -24,7 +24,7 @@ fn a_joiner_sees_the_terms_and_is_refused_where_they_fall_short() {
 #[test]
 fn a_site_sends_nothing_among_keys_that_it_does_not_expect() {
     let [ward, other, absent] = [(); 3].map(|()| Site::new());
-    let (_creator, invitation) = ward.create("--start-with 2");
+    let (_creator, invitation) = ward.create("--min-sites 2");
     let join = format!("join {invitation} --data TABLE");
     let unexpected = format!("{} takes part", ward.key());
     for command in [&format!("{join} --expect-sites {}", absent.key()), "run"] {

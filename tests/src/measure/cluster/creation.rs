@@ -22,8 +22,6 @@ use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_tests::peers::failure::Failure;
 
-use crate::random::Random;
-
 /// The configuration of a test session, which has no token limit.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -37,16 +35,10 @@ pub struct Settings {
     pub text: PathBuf,
     /// Bounds of slot deadlines.
     pub deadline: DeadlineBounds,
-    /// Control planes dial over TCP.
-    pub tcp: bool,
-    /// The number of peers.
-    pub peers: usize,
     /// How many of the first peers vote. The others know only the voters' addresses.
     pub voters: usize,
     /// The aggregation.
     pub combine: Combine,
-    /// Changes the manifest before it is signed.
-    pub adjust: fn(&mut Manifest),
 }
 
 impl Settings {
@@ -60,18 +52,7 @@ impl Settings {
     ) -> Result<Settings, Failure> {
         std::fs::write(&text, data).map_err(Failure::system(text.display().to_string()))?;
         let (name, deadline, combine) = (name.into(), DeadlineBounds::default(), Combine::Mean);
-        Ok(Settings {
-            seed: 1,
-            name,
-            preset,
-            text,
-            deadline,
-            tcp: false,
-            peers,
-            voters: peers,
-            combine,
-            adjust: |_| {},
-        })
+        Ok(Settings { seed: 1, name, preset, text, deadline, voters: peers, combine })
     }
 }
 
@@ -110,23 +91,28 @@ pub fn create(settings: &Settings, dir: &Path, addresses: &[SocketAddr]) -> Resu
         drop(blobs);
         let store = SessionStore::create(folder, manifest, &charter, StoreOptions::default());
         store.and_then(SessionStore::close).map_err(Failure::setup)?;
-        let invitation = invitation(settings, &charter, &signers, addresses, peer)?;
+        let invitation = invitation(&charter, &signers, addresses, peer)?;
         session.put("invitation", invitation.as_bytes()).map_err(Failure::setup)?;
     }
     Ok(Session { charter: Arc::new(charter), folders })
+}
+
+/// 32 bytes that follow from the seed and their purpose.
+fn key(seed: u64, purpose: &str) -> [u8; 32] {
+    Hash::of(format!("{seed}/{purpose}").as_bytes()).0
 }
 
 /// The peer's key, from the seed.
 fn identity(seed: u64, peer: usize, folder: &Folder) -> Result<Signer, Failure> {
     let path = folder.path().join("identity");
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    file.and_then(|mut file| file.write_all(&Random::key(seed, &format!("identity {peer}"))))
+    file.and_then(|mut file| file.write_all(&key(seed, &format!("identity {peer}"))))
         .map_err(Failure::system(path.display().to_string()))?;
     folder.identity_or_new().map_err(Failure::setup)
 }
 
 /// The manifest; its seed is derived from the run's seed.
-pub fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Failure> {
+fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Failure> {
     let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     let mut keys: Vec<_> = signers.iter().map(Signer::key).collect();
     keys.sort_unstable();
@@ -144,15 +130,12 @@ pub fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Fai
         deadline: settings.deadline,
     };
     let generated = terms::found(&terms, creator).map_err(Failure::setup)?;
-    let mut manifest =
-        Manifest { seed: Random::key(settings.seed, "manifest"), ..generated.manifest.manifest().clone() };
-    (settings.adjust)(&mut manifest);
+    let manifest = Manifest { seed: key(settings.seed, "manifest"), ..generated.manifest.manifest().clone() };
     terms::complete(manifest, None, generated.files, creator).map_err(Failure::setup)
 }
 
 /// The invitation to store in the folder of `peer`.
 fn invitation(
-    settings: &Settings,
     charter: &Charter,
     signers: &[Signer],
     addresses: &[SocketAddr],
@@ -166,10 +149,7 @@ fn invitation(
     let multiaddress = |(_, (signer, address)): (usize, (&Signer, &SocketAddr))| {
         let id = peer_of(&signer.key()).ok_or_else(|| Failure::setup("a key is not a valid peer id"))?;
         let (ip, port) = (address.ip(), address.port());
-        Ok(match settings.tcp {
-            true => format!("/ip4/{ip}/tcp/{port}/p2p/{id}"),
-            false => format!("/ip4/{ip}/udp/{port}/quic-v1/p2p/{id}"),
-        })
+        Ok(format!("/ip4/{ip}/udp/{port}/quic-v1/p2p/{id}"))
     };
     let addresses = others.map(multiaddress).collect::<Result<_, Failure>>()?;
     let ticket = Some(Ticket::issue(creator, session, 0));

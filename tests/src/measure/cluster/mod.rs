@@ -6,17 +6,15 @@
 pub mod creation;
 pub mod transcript;
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use driftless::cli::report::Line;
-use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::basics::rate::Rate;
 use driftless_tests::hosts::{Direction, Link};
 use driftless_tests::peers::failure::Failure;
@@ -29,16 +27,12 @@ use transcript::Transcript;
 
 /// Timeout for any expected progress, even when four peers share one slow core.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// Blocks over which the pace is measured.
-const PACE: usize = 8;
 /// Lines of its error output that are shown when a peer fails.
 const LOG_LINES: usize = 20;
 /// Lines that wait to be taken.
 const LINES: usize = 1 << 16;
-/// Where a peer with a host of its own listens.
+/// Where a peer listens.
 const PORT: u16 = 4001;
-/// The first port on loopback: below the ephemeral ports, and below those that nodes choose by themselves.
-const FIRST_PORT: u16 = 18_000;
 
 /// The option that chooses the program to measure.
 #[derive(Debug, Clone, clap::Args)]
@@ -79,36 +73,25 @@ pub struct Cluster {
     peers: Vec<Peer>,
     receiver: Receiver<(usize, Output)>,
     sender: SyncSender<(usize, Output)>,
-    /// When the last heights were first reported.
-    pace: VecDeque<Instant>,
     /// The session and the peers' folders.
     pub session: Session,
-    /// Each peer's host. Without any, the peers run on loopback.
+    /// Each peer's host.
     pub links: Vec<Link>,
     /// What the peers have reported.
     pub transcript: Transcript,
-    /// The minimum duration of a step.
-    pub least_step: Option<Duration>,
     /// Whether the first peer keeps every contribution, so that all states can be computed again.
     pub keeps_history: bool,
 }
 
 impl Cluster {
-    /// Creates the session in `dir`. Its peers are not started yet.
+    /// Creates the session in `dir`, with one peer on each link. Its peers are not started yet.
     pub fn create(
         program: PathBuf,
         settings: &Settings,
         dir: &Path,
         links: Vec<Link>,
     ) -> Result<Cluster, Failure> {
-        // This loopback address stays free while a peer is down: it is made of this process's id, which has at most 22
-        // bits, so no other run uses it.
-        let loopback = Ipv4Addr::from_bits(Ipv4Addr::new(127, 64, 0, 0).to_bits() + std::process::id());
-        let address = |peer: usize| match links.get(peer) {
-            Some(link) => SocketAddr::new(link.addresses()[0], PORT),
-            None => SocketAddr::from((loopback, FIRST_PORT + 2 * peer as u16)),
-        };
-        let addresses: Vec<SocketAddr> = (0..settings.peers).map(address).collect();
+        let addresses: Vec<_> = links.iter().map(|link| SocketAddr::new(link.addresses()[0], PORT)).collect();
         let session = creation::create(settings, dir, &addresses)?;
         let peer = |address| Peer { address, process: None, ending: false, open_streams: 0 };
         let (sender, receiver) = sync_channel(LINES);
@@ -117,11 +100,9 @@ impl Cluster {
             peers: addresses.into_iter().map(peer).collect(),
             receiver,
             sender,
-            pace: VecDeque::new(),
             session,
+            transcript: Transcript::new(links.len()),
             links,
-            transcript: Transcript::new(settings.peers),
-            least_step: None,
             keeps_history: false,
         })
     }
@@ -156,15 +137,6 @@ impl Cluster {
         text.lines().map(|line| serde_json::from_str(line).map_err(Failure::setup)).collect()
     }
 
-    /// The time between two blocks, lately.
-    pub fn pace(&self) -> Duration {
-        let (Some(first), Some(last)) = (self.pace.front(), self.pace.back()) else {
-            return Duration::from_secs(1);
-        };
-        let intervals = self.pace.len().saturating_sub(1).max(1) as u32;
-        last.duration_since(*first) / intervals
-    }
-
     fn command(&self, peer: usize) -> Command {
         let mut command = Command::new(&self.program);
         command.args(["--json", "--dir"]).arg(self.dir(peer)).stdin(Stdio::null());
@@ -185,13 +157,8 @@ impl Cluster {
         for &peer in peers {
             let mut command = self.command(peer);
             command.args(["run", "--threads", "1", "--listen", &self.peers[peer].address.to_string()]);
-            command.args(self.least_step.map(|step| format!("--least-step={}", step.as_micros())));
             command.args((self.keeps_history && peer == 0).then_some("--keep-history"));
-            let has_elections = matches!(self.session.charter.manifest.committee, Committee::Elected { .. });
-            command.args(has_elections.then_some("--candidate"));
-            if let Some(link) = self.links.get(peer) {
-                link.end.hold(&mut command);
-            }
+            self.links[peer].end.hold(&mut command);
             driftless_platform::shield_child(&mut command);
             let (events, log) =
                 (self.reader(peer, "said", Output::Event)?, self.reader(peer, "log", Output::Log)?);
@@ -286,12 +253,7 @@ impl Cluster {
                 let invalid =
                     |error| Failure::Broken(format!("peer {peer} wrote an invalid line: {error}: {text}"));
                 let line = serde_json::from_str(&text).map_err(invalid)?;
-                let before = self.transcript.highest();
                 self.transcript.take(peer, &line)?;
-                if self.transcript.highest() > before {
-                    self.pace.push_back(Instant::now());
-                    self.pace.drain(..self.pace.len().saturating_sub(PACE));
-                }
             }
             Output::Log(text) => self.transcript.logged(peer, &text)?,
             Output::Closed => {

@@ -42,7 +42,7 @@ impl Household {
         let (node, invitation) = serve(&creator, None, &options);
         let mut people: Vec<Person> =
             internet.links(peers)?.iter().map(|link| Person::at(&link.end)).collect();
-        let mut joiners: Vec<Running> = people.iter().map(|person| follow(person, &invitation, "")).collect();
+        let mut joiners: Vec<Running> = people.iter().map(|person| follow(person, &invitation)).collect();
         joiners.iter_mut().for_each(|joiner| drop(joiner.event("fetching")));
         people.push(creator);
         Ok(Upload { joiners, _node: node, _people: people })

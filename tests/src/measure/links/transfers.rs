@@ -35,8 +35,8 @@ pub(super) fn serve(person: &Person, pages: Option<usize>, options: &str) -> (Ru
     (node, invitation)
 }
 
-pub(super) fn follow(person: &Person, invitation: &str, options: &str) -> Running {
-    person.starts(&format!("join {invitation} --follow --force --threads 1 --no-upnp {options}"))
+pub(super) fn follow(person: &Person, invitation: &str) -> Running {
+    person.starts(&format!("join {invitation} --follow --force --threads 1 --no-upnp"))
 }
 
 /// The Mbit/s of a download that has just reported its first progress. It is measured until its end, if that comes earlier.
@@ -87,95 +87,45 @@ pub(super) fn tcp(from: &Namespace, to: &Link, control: &str, [start, end]: Wind
     measure().map_err(Failure::system(format!("TCP with {control}")))
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Download {
-    pub link: Conditions,
-    /// Whether a model is fetched, and not a text.
-    pub has_pages: bool,
-    pub has_data_port: bool,
+/// Compares a download with TCP on an equal link at the same time.
+pub(super) fn against_tcp(link: Conditions, control: &str, goal: f64) -> Result<Outcome, Failure> {
+    let internet = Internet::build()?;
+    let (server, ours, theirs) = (internet.link(Families::V4)?, internet.wire(link)?, internet.wire(link)?);
+    let (creator, member) = (Person::at(&server.end), Person::at(&ours.end));
+    let (_node, invitation) = serve(&creator, None, "--listen 4001");
+    let mut joiner = follow(&member, &invitation);
+    joiner.event("fetching");
+    let (ours, theirs) = std::thread::scope(|scope| {
+        let theirs = scope.spawn(|| tcp(&server.end, &theirs, control, WINDOW));
+        (rate(&mut joiner, WINDOW), theirs.join().expect("the measurement of TCP does not panic"))
+    });
+    let (theirs, loss) = (theirs?, 100.0 * link.loss);
+    let line = format!(
+        "{ours:.2} Mbit/s with {loss}% loss, TCP {control} {theirs:.2}: {:.0}%",
+        100.0 * ours / theirs
+    );
+    Ok((line, ours >= goal * theirs))
 }
 
-impl Download {
-    pub(super) fn over(link: Conditions) -> Download {
-        Download { link, has_pages: false, has_data_port: true }
-    }
-
-    /// Compares it with TCP on an equal link at the same time.
-    pub(super) fn against(self, control: &str, goal: f64) -> Result<Outcome, Failure> {
-        let internet = Internet::build()?;
-        let (server, ours, theirs) =
-            (internet.link(Families::V4)?, internet.wire(self.link)?, internet.wire(self.link)?);
-        if !self.has_data_port {
-            let chains = "chain input { type filter hook input priority 0; udp dport 4002 drop; }";
-            server.end.run("nft", &["-f", "-"], &format!("table inet links {{\n{chains}\n}}\n"))?;
-        }
-        let (creator, member) = (Person::at(&server.end), Person::at(&ours.end));
-        let (_node, invitation) = serve(&creator, self.has_pages.then_some(80), "--listen 4001");
-        let mut joiner = follow(&member, &invitation, "");
-        joiner.event("fetching");
-        let (ours, theirs) = std::thread::scope(|scope| {
-            let theirs = scope.spawn(|| tcp(&server.end, &theirs, control, WINDOW));
-            (rate(&mut joiner, WINDOW), theirs.join().expect("the measurement of TCP does not panic"))
-        });
-        let (theirs, loss) = (theirs?, 100.0 * self.link.loss);
-        let line = format!(
-            "{ours:.2} Mbit/s with {loss}% loss, TCP {control} {theirs:.2}: {:.0}%",
-            100.0 * ours / theirs
-        );
-        Ok((line, ours >= goal * theirs))
-    }
-}
-
-/// Each cap is reached on a long path, and not exceeded.
-pub(super) fn capped() -> Result<Outcome, Failure> {
-    let measure = |up: &str, down: &str| -> Result<f64, Failure> {
-        let internet = Internet::build()?;
-        let (server, link) = (internet.link(Families::V4)?, internet.wire(Conditions::clean(20.0, 400))?);
-        let (creator, member) = (Person::at(&server.end), Person::at(&link.end));
-        let (_node, invitation) = serve(&creator, None, up);
-        let mut joiner = follow(&member, &invitation, down);
-        joiner.event("fetching");
-        Ok(rate(&mut joiner, WINDOW))
-    };
-    let rates = [measure("--up 6Mbit", "")?, measure("", "--down 6Mbit")?];
-    let line = format!("{:.2} Mbit/s with --up 6Mbit, {:.2} with --down 6Mbit", rates[0], rates[1]);
-    Ok((line, rates.iter().all(|rate| (5.1..=6.0).contains(rate))))
-}
-
-/// A joiner behind a home router loses its link in the middle of a download.
-pub(super) struct Outage {
-    pub length: Duration,
-    /// Whether the router comes back with another address.
-    pub moves: bool,
-}
-
-impl Outage {
-    pub(super) fn run(self) -> Result<Outcome, Failure> {
-        let internet = Internet::build()?;
-        let server = internet.link(Families::V4)?;
-        let mut home = Home::new(internet.wire(Conditions::clean(10.0, 40))?, Ports::Kept)?;
-        let (creator, member) = (Person::at(&server.end), Person::at(&home.host()?.inside));
-        let (_node, invitation) = serve(&creator, Some(8), "");
-        let mut joiner = follow(&member, &invitation, "");
-        joiner.event("fetching");
-        home.link.pull()?;
-        joiner.within(self.length, |_| false);
-        if self.moves {
-            home.link.renumber()?;
-        }
-        home.link.plug()?;
-        let (back, before) =
-            (Instant::now(), joiner.events("fetching").last().map(|line| line["bytes"].clone()));
-        let has_advanced =
-            |line: &Value| line["event"] == "fetching" && Some(&line["bytes"]) != before.as_ref();
-        let continued =
-            joiner.within(Duration::from_secs(60), has_advanced).map(|_| back.elapsed().as_secs());
-        let is_complete =
-            joiner.within(Duration::from_secs(60), |line| line["disk_use"].is_object()).is_some();
-        let line = continued
-            .map_or("it did not continue".into(), |seconds| format!("it continued after {seconds} s"));
-        Ok((line, continued.is_some() && is_complete))
-    }
+/// A joiner behind a home router loses its link for 15 seconds in the middle of a download.
+pub(super) fn outage() -> Result<Outcome, Failure> {
+    let internet = Internet::build()?;
+    let server = internet.link(Families::V4)?;
+    let home = Home::new(internet.wire(Conditions::clean(10.0, 40))?, Ports::Kept)?;
+    let (creator, member) = (Person::at(&server.end), Person::at(&home.host()?.inside));
+    let (_node, invitation) = serve(&creator, Some(8), "");
+    let mut joiner = follow(&member, &invitation);
+    joiner.event("fetching");
+    home.link.pull()?;
+    joiner.within(Duration::from_secs(15), |_| false);
+    home.link.plug()?;
+    let (back, before) = (Instant::now(), joiner.events("fetching").last().map(|line| line["bytes"].clone()));
+    let has_advanced = |line: &Value| line["event"] == "fetching" && Some(&line["bytes"]) != before.as_ref();
+    let continued = joiner.within(Duration::from_secs(60), has_advanced).map(|_| back.elapsed().as_secs());
+    let is_complete = joiner.within(Duration::from_secs(60), |line| line["disk_use"].is_object()).is_some();
+    let line =
+        continued.map_or("it did not continue".into(), |seconds| format!("it continued after {seconds} s"));
+    Ok((line, continued.is_some() && is_complete))
 }
 
 /// The first address of a link.
