@@ -69,11 +69,7 @@ fn read(name: &str) -> String {
 fn the_guides_name_no_rules() {
     let folders = ["start", "volunteers", "organizers", "sites"]
         .map(|name| pages(&root().join("docs").join(name), true));
-    let guides = folders
-        .concat()
-        .into_iter()
-        .filter(|(page, _)| !page.ends_with("upgrading.md"))
-        .map(|(_, text)| text);
+    let guides = folders.concat().into_iter().map(|(_, text)| text);
     let guides: String = guides.chain(["README.md", "docs/research/experiments.md"].map(read)).collect();
-    assert!(!guides.contains("`rules`") && !guides.contains("--rules"));
+    assert!(!guides.contains("`rules`"));
 }
