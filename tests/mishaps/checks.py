@@ -10,11 +10,11 @@ from .node import Node, Object
 from .session import Session
 from .waiting import TIMEOUT, clock, expect, tell, until
 
+# Only an old copy of a folder justifies a line with these words.
+BARRED = "signs nothing more"
 # No mishap justifies these words in a log.
 ALARMS = ["panicked", "Traceback", "is in use", "has forked", "training stopped", "ignoring the checkpoint"]
-ALARMS += ["equivocated", "the certified block at height", "rebuilding the state"]
-# Only an old copy of a folder justifies these.
-BARRED = "signs nothing more"
+ALARMS += ["equivocated", "the certified block at height", "rebuilding the state", BARRED]
 # Only a wrecked model justifies these.
 SIGNS_OF_DAMAGE = ["far longer"]
 # The script's gradients are below 10, unless its weights are damaged.
@@ -163,9 +163,9 @@ def records_agree(session: Session) -> int:
     digests: dict[int, str] = {}
     alarms = ALARMS + SIGNS_OF_DAMAGE * (not session.damaged_until)
     for node in session.nodes:
-        expect(node is session.restored or BARRED not in node.log() + node.warnings(), f"{node} {BARRED}")
         for line in node.log().splitlines():
-            expect(not any(alarm in line for alarm in alarms), f"{node} has logged: {line}")
+            is_expected = node is session.restored and BARRED in line
+            expect(is_expected or not any(alarm in line for alarm in alarms), f"{node} has logged: {line}")
         for height, digest in node.certificates():
             expect(digests.setdefault(height, digest) == digest, f"{node} has another digest at height {height}")
     return max(digests)
@@ -194,7 +194,7 @@ def nothing_is_signed_twice(nodes: list[Node], chains: list[list[Object]]) -> No
     heights: dict[tuple[str, int, int], int] = {}
     for block in (block for chain in chains for block in chain):
         expect(not block["convicted"], f"block {block['height']} convicts {block['convicted']}")
-        for slot, update in ((slot, update) for slot in block["closed"] for update in slot["counted"]):
+        for slot, update in ((closed, one) for closed in block["closed"] for one in closed["counted"]):
             signed, root = (update["member"], slot["stream"], slot["slot"]), update["root"]
             expect(not root or roots.setdefault(signed, root) == root, f"another update was counted for {signed}")
             expect(heights.setdefault(signed, block["height"]) == block["height"], f"{signed} was counted twice")

@@ -57,7 +57,7 @@ async def old_copy(session: Session) -> None:
     await checks.take_part([node], 3, "after its folder was copied")
     await node.kill()
     head, announced = highest(session), len(list(node.events("announced")))
-    expect(checks.BARRED not in node.warnings(), f"{node} has stopped signing before its folder was replaced")
+    expect(checks.BARRED not in node.log(), f"{node} has stopped signing before its folder was replaced")
 
     tell(f"{node} starts from an old copy")
     shell(f"mv {folder} {newer}", f"mv {copy} {folder}")

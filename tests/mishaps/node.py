@@ -144,9 +144,6 @@ class Node:
         """Each height and digest that it has reported."""
         return self.heads | {(block["height"], block["digest"]) for block in self.events("block")}
 
-    def warnings(self) -> str:
-        return "\n".join(warning["text"] for warning in self.events("warning"))
-
     def log(self) -> str:
         return Path(f"{self}.log").read_text()
 
