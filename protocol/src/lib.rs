@@ -20,6 +20,7 @@
 //! ```
 //! use driftless_protocol::method::aggregate::{Contribution, Rules, aggregate};
 //! use driftless_protocol::method::codec::Codec;
+//! use driftless_protocol::method::threads::Threads;
 //!
 //! let mut updates = Vec::new();
 //! for (values, tokens) in [([1.0, -0.5], 300), ([4.0, 2.0], 100)] {
@@ -29,7 +30,7 @@
 //! }
 //!
 //! let mut mean = [0.0; 2];
-//! aggregate(Rules::plain(Codec::E3M0), &updates, &mut mean).map_err(|(_, error)| error)?;
+//! aggregate(Threads::ONE, Rules::plain(Codec::E3M0), &updates, &mut mean).map_err(|(_, error)| error)?;
 //! assert_eq!(mean, [1.75, 0.125]);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

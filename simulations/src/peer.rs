@@ -277,6 +277,7 @@ impl Peer {
             | Work::Follow { .. }
             | Work::ScaleRates(_)
             | Work::PutBack { .. }
+            | Work::ResetOptimizer
             | Work::Reset { .. } => Span::millis(1),
         }
     }

@@ -11,6 +11,7 @@ use super::link_budget::LinkBudget;
 use super::manifest::{Admission, DataFile, Features, Held, Manifest, ManifestError, Pacing};
 use super::membership::{ControlPage, LeaseRules};
 use super::own_step::OwnOuterStep;
+use super::schedule::ScheduleSettings;
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::Span;
@@ -34,6 +35,7 @@ pub struct Charter {
     /// What the session does under its rules.
     #[doc(hidden)]
     pub features: Features,
+    pub(crate) schedule: ScheduleSettings,
     pub(crate) link_budget: Option<LinkBudget>,
     pub(crate) cache: Cache,
     pub(crate) own_outer_step: Option<Arc<dyn OwnOuterStep>>,
@@ -46,9 +48,20 @@ impl Charter {
         let layout = manifest.layout();
         let lengths: Vec<usize> = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
         let (session, features) = (manifest.id(), manifest.features());
+        let schedule = ScheduleSettings::new(&manifest, &features);
         let link_budget = LinkBudget::new(&manifest, &lengths);
         let (cache, own_outer_step) = (Cache::default(), None);
-        Ok(Charter { session, manifest, layout, lengths, features, link_budget, cache, own_outer_step })
+        Ok(Charter {
+            session,
+            manifest,
+            layout,
+            lengths,
+            features,
+            schedule,
+            link_budget,
+            cache,
+            own_outer_step,
+        })
     }
 
     /// Replaces the outer step. Only the simulator may call this, since all peers of a session must share the `step`.

@@ -23,6 +23,7 @@ pub mod membership;
 #[doc(hidden)]
 pub mod own_step;
 mod plan;
+pub(crate) mod schedule;
 mod settings;
 pub mod state;
 pub mod transition;

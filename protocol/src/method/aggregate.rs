@@ -101,15 +101,6 @@ pub enum MethodError {
 /// Without contributions the result is zero, and the slot takes no outer step. After an error the
 /// contents of `out` are unspecified.
 pub fn aggregate(
-    rules: Rules,
-    contributions: &[Contribution],
-    out: &mut [f32],
-) -> Result<Aggregate, (usize, MethodError)> {
-    aggregate_on(Threads::ONE, rules, contributions, out)
-}
-
-/// The same on several threads.
-pub(crate) fn aggregate_on(
     threads: Threads,
     rules: Rules,
     contributions: &[Contribution],
@@ -232,13 +223,13 @@ mod tests {
     fn the_mean_is_weighted_by_tokens_in_the_given_order() {
         let mut mean = [9.0; 2];
         let parts = [part(&[4.0, 0.0], 1, 0), part(&[0.0, 8.0], 3, 0)];
-        let found = aggregate(rules(None), &parts, &mut mean).unwrap();
+        let found = aggregate(Threads::ONE, rules(None), &parts, &mut mean).unwrap();
         assert_eq!((mean, found.weights, found.norms), ([1.0, 6.0], vec![0.25, 0.75], vec![4.0, 8.0]));
         // The order matters in the last bit, so it is part of the contract.
         let big = [part(&[1.0e8], 1, 0), part(&[-1.0e8], 1, 0), part(&[3.0], 1, 0)];
         let third = 1.0f32 / 3.0;
         let mut mean = [0.0];
-        aggregate(rules(None), &big, &mut mean).unwrap();
+        aggregate(Threads::ONE, rules(None), &big, &mut mean).unwrap();
         assert_eq!(mean[0].to_bits(), (third * 1.0e8 + third * -1.0e8 + third * 3.0).to_bits());
     }
 
@@ -247,21 +238,25 @@ mod tests {
         let rules = Rules { combine: Combine::RadialDirectional, ..rules(None) };
         let mut mean = [9.0; 2];
         // East with length 3 and north with length 1, equally weighted, give north-east with length 2.
-        aggregate(rules, &[part(&[3.0, 0.0], 1, 0), part(&[0.0, 1.0], 1, 0)], &mut mean).unwrap();
+        aggregate(Threads::ONE, rules, &[part(&[3.0, 0.0], 1, 0), part(&[0.0, 1.0], 1, 0)], &mut mean)
+            .unwrap();
         assert!((mean[0] - 2.0f32.sqrt()).abs() < 1e-6 && mean[0].to_bits() == mean[1].to_bits(), "{mean:?}");
         // Parallel updates give their mean, opposite ones give zero, and a zero update has no direction.
-        aggregate(rules, &[part(&[3.0, 0.0], 3, 0), part(&[1.0, 0.0], 1, 0)], &mut mean).unwrap();
+        aggregate(Threads::ONE, rules, &[part(&[3.0, 0.0], 3, 0), part(&[1.0, 0.0], 1, 0)], &mut mean)
+            .unwrap();
         assert_eq!(mean, [2.5, 0.0]);
-        aggregate(rules, &[part(&[3.0, 0.0], 1, 0), part(&[-1.0, 0.0], 1, 0)], &mut mean).unwrap();
+        aggregate(Threads::ONE, rules, &[part(&[3.0, 0.0], 1, 0), part(&[-1.0, 0.0], 1, 0)], &mut mean)
+            .unwrap();
         assert_eq!(mean, [0.0, 0.0]);
-        aggregate(rules, &[part(&[3.0, 4.0], 1, 0), part(&[0.0, 0.0], 3, 0)], &mut mean).unwrap();
+        aggregate(Threads::ONE, rules, &[part(&[3.0, 4.0], 1, 0), part(&[0.0, 0.0], 3, 0)], &mut mean)
+            .unwrap();
         assert_eq!(mean, [0.75, 1.0]);
     }
 
     #[test]
     fn without_contributions_the_mean_is_zero() {
         let mut mean = [9.0; 2];
-        assert_eq!(aggregate(rules(None), &[], &mut mean).unwrap().weights, []);
+        assert_eq!(aggregate(Threads::ONE, rules(None), &[], &mut mean).unwrap().weights, []);
         assert_eq!(mean, [0.0; 2]);
     }
 
@@ -270,30 +265,32 @@ mod tests {
         let mut mean = [0.0];
         // The median of 1, 2 and 64 is 2.
         let three = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 2, 0)];
-        let weights = aggregate(rules(Some(2.0)), &three, &mut mean).unwrap().weights;
+        let weights = aggregate(Threads::ONE, rules(Some(2.0)), &three, &mut mean).unwrap().weights;
         assert_eq!(weights, [0.25, 0.25, 0.5 * (4.0 / 64.0)]);
         assert_eq!(mean, [2.75]);
         let lagging = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 2, 3)];
-        let weights = aggregate(rules(Some(2.0)), &lagging, &mut mean).unwrap().weights;
+        let weights = aggregate(Threads::ONE, rules(Some(2.0)), &lagging, &mut mean).unwrap().weights;
         assert_eq!(weights[2], 0.5 * (16.0 / 64.0));
         let long_gone = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 2, 99)];
-        let weights = aggregate(rules(Some(2.0)), &long_gone, &mut mean).unwrap().weights;
+        let weights = aggregate(Threads::ONE, rules(Some(2.0)), &long_gone, &mut mean).unwrap().weights;
         assert_eq!(weights[2], 0.5 * (20.0 / 64.0));
         // With two or four contributions, half of them cannot raise the median.
         let four = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 1, 0), part(&[64.0], 1, 0)];
-        let weights = aggregate(rules(Some(2.0)), &four, &mut mean).unwrap().weights;
+        let weights = aggregate(Threads::ONE, rules(Some(2.0)), &four, &mut mean).unwrap().weights;
         assert_eq!(weights, [0.25, 0.25, 0.25 * (4.0 / 64.0), 0.25 * (4.0 / 64.0)]);
-        aggregate(rules(Some(2.0)), &[part(&[1.0], 1, 0), part(&[1.0e18], 1, 0)], &mut mean).unwrap();
+        aggregate(Threads::ONE, rules(Some(2.0)), &[part(&[1.0], 1, 0), part(&[1.0e18], 1, 0)], &mut mean)
+            .unwrap();
         assert_eq!(mean, [1.5]);
         let idle = [part(&[0.0], 1, 0), part(&[0.0], 1, 0), part(&[5.0], 1, 0)];
-        aggregate(rules(Some(2.0)), &idle, &mut mean).unwrap();
+        aggregate(Threads::ONE, rules(Some(2.0)), &idle, &mut mean).unwrap();
         assert_eq!(mean, [0.0]);
     }
 
     #[test]
     fn what_cannot_be_aggregated_is_named_by_index() {
         let mut mean = [0.0];
-        let mut refuse = |parts: &[Contribution]| aggregate(rules(None), parts, &mut mean).unwrap_err();
+        let mut refuse =
+            |parts: &[Contribution]| aggregate(Threads::ONE, rules(None), parts, &mut mean).unwrap_err();
         let good = part(&[1.0], 1, 0);
         let huge = part(&[1.0e20], 1, 0);
         assert_eq!(refuse(&[good.clone(), huge]), (1, MethodError::Norm));

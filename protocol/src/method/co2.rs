@@ -17,14 +17,16 @@
 //! decided: `m <- beta m + mean / Lambda; m <- clamp(m, -phi, phi); x_(t+1) = x_t - eta m` with the mean
 //! of what was sent for round t - 1. Two slots are open at a time, and the first two start at the same
 //! parameters. The penalty is `1 + |x_t - x_(t-1)| / |mean|`, and 1 where either norm is 0.
+//!
+//! The schedule is `session/contribute/training/co2.rs`.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::codec::Codec;
+use super::codec::{Codec, CodecError};
 use super::norm::norm;
 use super::numbers::{need, within};
-use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
+use super::{MethodNumberError, StreamingDiLoCo};
 
 /// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -69,11 +71,6 @@ impl Co2 {
     pub const ARRAYS: usize = 3;
     /// Slots that are open at a time.
     pub const WINDOW: u32 = 2;
-
-    /// The whole model is exchanged once per period.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule { first: self.period, stagger: self.period, period: self.period }
-    }
 
     /// Applies a slot's mean to `[x, momentum, previous x]`. Without a mean, x stays where it is.
     pub fn step(&self, arrays: &mut [Vec<f32>], mean: Option<&[f32]>) {
@@ -138,6 +135,11 @@ impl Co2 {
         let lossy = "a dense codec (f32, e3m0, stat2, int2 to int8), because CO2 has no error feedback";
         need(!self.codec.wants_error_feedback(), "codec", self.codec, lossy)
     }
+}
+
+/// `theta -= sent`: returns the work of a round whose slot closed without it to theta, so that the next round sends it again.
+pub(crate) fn put_back(theta: &mut [f32], codec: Codec, sent: &[u8]) -> Result<(), CodecError> {
+    codec.decode_add(sent, -1.0, theta)
 }
 
 /// Lambda, the staleness gap penalty by which the delayed update is divided.

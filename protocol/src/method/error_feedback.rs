@@ -63,11 +63,6 @@ impl Residual {
         delta
     }
 
-    /// The residual, for a sender that changes it in place.
-    pub(crate) fn values_mut(&mut self) -> &mut [f32] {
-        &mut self.counted
-    }
-
     /// Commits the pending residual, because the last contribution was counted.
     pub fn counted(&mut self) {
         if let Some(rest) = self.sent.take() {

@@ -220,15 +220,7 @@ impl Method {
 
     /// When the streams are due.
     pub fn schedule(&self) -> SyncSchedule {
-        match self {
-            Method::StreamingDiLoCo(method) => method.schedule(),
-            Method::SparseLoCo(method) => method.schedule(),
-            Method::TernLoCo(method) => method.schedule(),
-            Method::Co2(method) => method.schedule(),
-            Method::Ef21(method) => method.schedule(),
-            Method::OneByte(method) => method.schedule(),
-            Method::FedCompass(method) => method.schedule(),
-        }
+        SyncSchedule::spread(self.period(), self.fragments())
     }
 
     /// Steps between sending a contribution and merging the aggregated result.

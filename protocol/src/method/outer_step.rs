@@ -20,16 +20,6 @@ impl Method {
     /// If `arrays` are not [`Method::arrays`] many, or differ in length.
     pub fn outer_step(
         &self,
-        arrays: &mut [Vec<f32>],
-        contributions: &[Contribution],
-        rules: Rules,
-    ) -> Result<(), (usize, MethodError)> {
-        self.outer_step_on(Threads::ONE, arrays, contributions, rules).map(drop)
-    }
-
-    /// The same on several threads.
-    pub(crate) fn outer_step_on(
-        &self,
         threads: Threads,
         arrays: &mut [Vec<f32>],
         contributions: &[Contribution],
@@ -37,7 +27,7 @@ impl Method {
     ) -> Result<Aggregate, (usize, MethodError)> {
         assert_eq!(arrays.len(), self.arrays(), "as many arrays as the method has");
         let mut delta = vec![0.0; arrays[0].len()];
-        let found = aggregate::aggregate_on(threads, rules, contributions, &mut delta)?;
+        let found = aggregate::aggregate(threads, rules, contributions, &mut delta)?;
         let agreed = (!contributions.is_empty()).then_some(&delta[..]);
         match (rules.combine, self, agreed) {
             (Combine::FedHyper(follows), Method::StreamingDiLoCo(method), Some(mean)) => {

@@ -185,6 +185,7 @@ mod tests {
 
     use super::super::aggregate::{Rules, aggregate};
     use super::*;
+    use crate::method::threads::Threads;
 
     fn parts(rows: &[Vec<f32>], codec: Codec) -> Vec<Contribution> {
         let part = |values: &Vec<f32>| {
@@ -197,7 +198,8 @@ mod tests {
 
     fn combined(rows: &[Vec<f32>], combine: Combine, codec: Codec) -> Vec<f32> {
         let mut out = vec![9.0; rows[0].len()];
-        aggregate(Rules { combine, ..Rules::plain(codec) }, &parts(rows, codec), &mut out).unwrap();
+        aggregate(Threads::ONE, Rules { combine, ..Rules::plain(codec) }, &parts(rows, codec), &mut out)
+            .unwrap();
         out
     }
 

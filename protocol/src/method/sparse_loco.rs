@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::{Codec, TopK};
 use super::numbers::{need, within};
-use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
+use super::{MethodNumberError, StreamingDiLoCo};
 
 /// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -44,11 +44,6 @@ impl SparseLoCo {
     /// The paper's codec: the 64 largest of each 4096 values, in 2 bits. (The paper's chunks are tiles of
     /// 64 x 64 of a matrix, ours are runs of the flat fragment.)
     pub const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: true });
-
-    /// The whole model is exchanged once per period.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule { first: self.period, stagger: self.period, period: self.period }
-    }
 
     /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {

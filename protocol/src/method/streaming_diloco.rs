@@ -17,6 +17,8 @@
 //! later the agreed mean has moved `outer`, and theta is pulled towards it:
 //! `theta <- alpha theta + (1 - alpha) outer`. The difference is taken against the *outer copy*, not
 //! against the local parameters H steps ago. Inner optimizer state is never sent or reset.
+//!
+//! The schedule is `steps.rs` or `timed.rs` in `session/contribute/training/`.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -75,7 +77,8 @@ pub struct SyncSchedule {
 }
 
 impl SyncSchedule {
-    pub(super) fn spread(period: u32, fragments: u16) -> SyncSchedule {
+    /// Every fragment's first round is a whole period, and their turns are spread evenly over it.
+    pub(crate) fn spread(period: u32, fragments: u16) -> SyncSchedule {
         SyncSchedule { first: period, stagger: period / u32::from(fragments.max(1)), period }
     }
 
@@ -91,11 +94,6 @@ impl StreamingDiLoCo {
     pub const ARRAYS: usize = 2;
     /// The longest period and the largest number of steps anywhere in the method.
     pub const MAX_STEPS: u32 = 1 << 20;
-
-    /// Every fragment's first round is a whole H; their turns are spread evenly over it.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule::spread(self.period, self.fragments)
-    }
 
     /// The outer optimizer.
     pub fn outer_optimizer(&self) -> OuterOptimizer {
@@ -150,6 +148,11 @@ pub fn subtract(outer: &mut [f32], theta: &[f32]) {
     }
 }
 
+/// `theta <- outer - theta`: the difference, written over a copy of theta.
+pub(crate) fn to_difference(theta: &mut [f32], outer: &[f32]) {
+    theta.iter_mut().zip(outer).for_each(|(theta, outer)| *theta = outer - *theta);
+}
+
 /// `theta <- alpha theta + (1 - alpha) outer`; 1 leaves theta and 0 copies outer, bit for bit.
 pub fn merge(theta: &mut [f32], outer: &[f32], alpha: f32) {
     assert_eq!(theta.len(), outer.len());
@@ -165,11 +168,14 @@ pub fn merge(theta: &mut [f32], outer: &[f32], alpha: f32) {
     }
 }
 
-/// `theta += outer_now - outer_base`: carries uncounted work over to a newer outer state, so that
+/// Turns theta as it was `sent` into what [`merge`] would have added to it then. Adding that to the present theta keeps all steps
+/// since, of which the paper's merge discards a share.
+pub(crate) fn to_correction(sent: &mut [f32], outer: &[f32], alpha: f32) {
+    sent.iter_mut().zip(outer).for_each(|(sent, outer)| *sent = outer - (*sent + alpha * (outer - *sent)));
+}
+
+/// `correction <- now - base`. Adding it to theta carries uncounted work over to newer outer parameters, so that
 /// the next difference holds all of it, once.
-pub fn rebase(theta: &mut [f32], outer_now: &[f32], outer_base: &[f32]) {
-    assert!(theta.len() == outer_now.len() && theta.len() == outer_base.len());
-    for ((theta, now), base) in theta.iter_mut().zip(outer_now).zip(outer_base) {
-        *theta += now - base;
-    }
+pub(crate) fn rebase(correction: &mut [f32], now: &[f32], base: &[f32]) {
+    correction.iter_mut().zip(now.iter().zip(base)).for_each(|(value, (now, base))| *value = now - base);
 }

@@ -8,6 +8,8 @@
 //! certificate: outer <- outer - eta mean(sent);  theta <- theta + outer - anchor
 //! ```
 //!
+//! These are `contribute` and `correct` below. The schedule is `steps.rs` or `timed.rs` in `session/contribute/training/`.
+//!
 //! After a certificate theta is `outer - gamma e` plus all steps taken since the contribution.
 //! That has two effects:
 //! - A fraction `gamma` of the residual stays in the peer's own parameters. With none, the peer learns
@@ -15,12 +17,14 @@
 //!   to the next difference, and the rest is dropped.
 //! - No step is lost to a late certificate, so peers keep training while they wait for others.
 
+use std::ops::Range;
+
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::codec::Codec;
+use super::codec::{Codec, CodecError};
 use super::numbers::{need, within};
-use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
+use super::{MethodNumberError, StreamingDiLoCo};
 
 /// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -46,9 +50,70 @@ impl TernLoCo {
     /// Replicated arrays: the outer parameters.
     pub const ARRAYS: usize = 1;
 
-    /// The fragments' turns are spread evenly over a period.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule::spread(self.period, self.fragments)
+    /// Appends the update to the empty `sent`, leaves the rest in `residual`, and turns `theta` into the anchor. `outer` comes in
+    /// pages, each with its place. An error clears the residual.
+    pub(crate) fn contribute<'a>(
+        &self,
+        theta: &mut [f32],
+        outer: impl Iterator<Item = (Range<usize>, &'a [f32])>,
+        residual: &mut [f32],
+        codec: Codec,
+        noise: u64,
+        sent: &mut Vec<u8>,
+    ) -> Result<(), CodecError> {
+        let &TernLoCo { beta, gamma, .. } = self;
+        for (at, outer) in outer {
+            for ((rest, theta), outer) in residual[at.clone()].iter_mut().zip(&theta[at]).zip(outer) {
+                *rest = outer - theta + beta * *rest;
+            }
+        }
+        codec.encode(residual, noise, sent).inspect_err(|_| residual.fill(0.0))?;
+        codec.add_checked(sent, -1.0, residual);
+        theta.iter_mut().zip(&*residual).for_each(|(theta, rest)| *theta += gamma * rest);
+        Ok(())
+    }
+
+    /// Turns the `anchor` into what is added to theta when the outer parameters move from `before` to `now`. That includes
+    /// `lookahead` times their step, which the residual takes out of the next update again.
+    pub(crate) fn correct(
+        &self,
+        anchor: &mut [f32],
+        before: &[f32],
+        now: &[f32],
+        lookahead: f32,
+        residual: &mut [f32],
+    ) {
+        let (values, beta) = (anchor.iter_mut().zip(now), self.beta);
+        if lookahead > 0.0 {
+            for (((anchor, now), before), rest) in values.zip(before).zip(residual) {
+                let ahead = lookahead * (now - before);
+                (*anchor, *rest) = (now - *anchor + ahead, *rest + ahead / beta);
+            }
+        } else {
+            values.for_each(|(anchor, now)| *anchor = now - *anchor);
+        }
+    }
+
+    /// Turns the residual into what it was before an update that was `sent` and not counted, up to rounding.
+    pub(crate) fn take_back<'a>(
+        &self,
+        residual: &mut [f32],
+        anchor: &[f32],
+        outer: impl Iterator<Item = (Range<usize>, &'a [f32])>,
+        codec: Codec,
+        sent: &[u8],
+    ) {
+        let &TernLoCo { beta, gamma, .. } = self;
+        if beta < f32::MIN_POSITIVE {
+            return residual.fill(0.0);
+        }
+        for (at, outer) in outer {
+            for ((rest, anchor), outer) in residual[at.clone()].iter_mut().zip(&anchor[at]).zip(outer) {
+                *rest = (1.0 - gamma) * *rest + (anchor - outer);
+            }
+        }
+        codec.add_checked(sent, 1.0, residual);
+        residual.iter_mut().for_each(|rest| *rest /= beta);
     }
 
     /// Checks that the hyperparameters are within their bounds.

@@ -4,6 +4,7 @@
 //! the outer arrays move, and `tau` steps later theta is merged.
 
 use super::streaming_diloco::{merge, rebase, subtract};
+use super::threads::Threads;
 use super::*;
 
 /// Parameters by fragment.
@@ -25,7 +26,7 @@ impl Replica {
     fn new(method: StreamingDiLoCo, peers: usize, start: Fragments) -> Replica {
         let outer = start.iter().map(|values| vec![values.clone(), vec![0.0; values.len()]]).collect();
         Replica {
-            schedule: method.schedule(),
+            schedule: SyncSchedule::spread(method.period, method.fragments),
             tau: u64::from(method.tau),
             alpha: method.alpha,
             method: Method::StreamingDiLoCo(method),
@@ -67,7 +68,12 @@ impl Replica {
         };
         let contributions: Vec<Contribution> = self.theta.iter().map(contribution).collect();
         self.method
-            .outer_step(&mut self.outer[fragment], &contributions, Rules::plain(self.method.codec().unwrap()))
+            .outer_step(
+                Threads::ONE,
+                &mut self.outer[fragment],
+                &contributions,
+                Rules::plain(self.method.codec().unwrap()),
+            )
             .unwrap();
     }
 }
@@ -84,7 +90,7 @@ fn test_threads_have_the_standard_float_environment() {
 
 #[test]
 fn every_fragments_first_round_is_a_whole_period_and_turns_are_spread() {
-    let schedule = numbers(4, 30, 1, 0.5, 0.4, 0.9).schedule();
+    let schedule = Method::StreamingDiLoCo(numbers(4, 30, 1, 0.5, 0.4, 0.9)).schedule();
     assert_eq!(schedule, SyncSchedule { first: 30, stagger: 7, period: 30 });
     let due = |fragment| [0, 1, 2].map(|ordinal| schedule.due(fragment, ordinal));
     assert_eq!([0, 1, 3].map(due), [[30, 60, 90], [37, 67, 97], [51, 81, 111]]);
@@ -285,7 +291,9 @@ fn a_rebased_difference_carries_the_whole_work_once() {
     let mut theta = [0.5, 2.25];
     let (mut work, mut after) = (base, now);
     subtract(&mut work, &theta);
-    rebase(&mut theta, &now, &base);
+    let mut correction = [0.0; 2];
+    rebase(&mut correction, &now, &base);
+    theta.iter_mut().zip(correction).for_each(|(theta, correction)| *theta += correction);
     subtract(&mut after, &theta);
     assert_eq!(work, after);
 }
@@ -294,9 +302,10 @@ fn a_rebased_difference_carries_the_whole_work_once() {
 fn a_failed_or_empty_outer_step_moves_nothing() {
     let method = Method::StreamingDiLoCo(numbers(1, 4, 0, 0.0, 0.5, 0.5));
     let mut arrays = vec![vec![1.0], vec![2.0]];
-    method.outer_step(&mut arrays, &[], Rules::plain(Codec::F32)).unwrap();
+    method.outer_step(Threads::ONE, &mut arrays, &[], Rules::plain(Codec::F32)).unwrap();
     let bad = Contribution { bytes: vec![0; 3], tokens: 1, missed: 0 };
-    let (index, error) = method.outer_step(&mut arrays, &[bad], Rules::plain(Codec::F32)).unwrap_err();
+    let (index, error) =
+        method.outer_step(Threads::ONE, &mut arrays, &[bad], Rules::plain(Codec::F32)).unwrap_err();
     assert_eq!((index, error.to_string()), (0, "the payload has 3 bytes, but the codec expects 4".into()));
     assert_eq!(arrays, [[1.0], [2.0]]);
 }

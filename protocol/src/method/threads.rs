@@ -21,8 +21,7 @@ pub struct Threads {
 
 impl Threads {
     /// The calling thread alone.
-    pub(crate) const ONE: Threads =
-        Threads { count: 1, run: |tasks| tasks.into_iter().for_each(|task| task()) };
+    pub const ONE: Threads = Threads { count: 1, run: |tasks| tasks.into_iter().for_each(|task| task()) };
 
     /// As many of them as are useful for a fragment of this many values.
     pub(crate) fn useful_for(self, values: usize) -> Threads {

@@ -181,11 +181,6 @@ impl worker::Engine for TrainerEngine {
         self.trainer.save().map_err(|error| self.failed(error))
     }
 
-    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
-        let (bytes, flush) = self.start_saving(arrays)?;
-        flush.map_or(Ok(()), |flush| flush()).map(|()| bytes)
-    }
-
     fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
         let is_large = self.trainer.engine().parameter_count() as u64 >= planner::CHECKPOINTS_IN_FILES;
         let Some(files) = self.files.as_ref().filter(|_| is_large) else {

@@ -370,10 +370,6 @@ impl<E: Engine> Engine for Noised<E> {
         self.engine.loads_checkpoints()
     }
 
-    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
-        self.engine.save_with(arrays)
-    }
-
     fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
         self.engine.start_saving(arrays)
     }

@@ -192,7 +192,7 @@ impl World {
                 }
             }
             (Work::Rebase { fragment, .. }, _) => compression.not_counted((peer, fragment)),
-            (Work::Reset { outer, .. }, _) if !outer.is_empty() => compression.forget(peer),
+            (Work::Reset { .. }, _) => compression.forget(peer),
             _ => {}
         }
         Ok(done)

@@ -5,6 +5,7 @@ use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::Array;
 use driftless_protocol::method::codec::{Codec, TopK};
+use driftless_protocol::method::threads::Threads;
 use driftless_protocol::method::{Co2, Contribution, Ef21, Method, Overrun, Rules, SparseLoCo, ef21};
 use driftless_protocol::model::{GptShape, Model};
 use driftless_protocol::session::contribute::worker::{Engine, Samples, Work, WorkDone, Worker};
@@ -58,6 +59,7 @@ impl Loop<'_> {
             slot,
             outer: outer.clone(),
             estimate: None,
+            codec: None,
             noise: 0,
         }) {
             WorkDone::Encoded { bytes, .. } => Contribution { bytes, tokens: 1, missed: 0 },
@@ -69,6 +71,7 @@ impl Loop<'_> {
             .manifest
             .method
             .outer_step(
+                Threads::ONE,
                 &mut arrays,
                 &contributions,
                 Rules::plain(self.charter.manifest.method.codec().unwrap()),
@@ -82,7 +85,7 @@ impl Loop<'_> {
     fn merge(&mut self, fragment: usize, alpha: f32) {
         let outer = Array::new(&self.arrays[0][fragment]);
         for worker in &mut self.workers {
-            worker.execute(Work::Merge { fragment, outer: outer.clone(), alpha });
+            worker.execute(Work::Merge { fragment, outer: outer.clone(), alpha, lookahead: 0.0 });
         }
     }
 }

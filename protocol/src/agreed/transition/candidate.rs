@@ -281,7 +281,7 @@ impl CandidateJob {
             Method::OneByte(method) => {
                 let logs = self.logs(method, aggregation, &contributions)?;
                 let opening = self.charter.opening(&self.state, slot, aggregation.drawn);
-                method.replay_under(charter.step_rule(), &mut arrays[0], &opening, &logs);
+                method.replay(charter.step_rule(), &mut arrays[0], &opening, &logs);
                 Ok(())
             }
             Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),

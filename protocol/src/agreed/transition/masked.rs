@@ -162,7 +162,7 @@ pub fn recover(
 ) -> Option<Vec<Mask>> {
     let shares: Vec<_> = revealed.iter().map(|shares| (shares.by, shares.content.parts.clone())).collect();
     let threshold = control.roster().map(|roster| roster.threshold.into());
-    masking::recover_with(threshold, &summed(control, closing), &shares)
+    masking::recover(threshold, &summed(control, closing), &shares)
 }
 
 /// Whether a member signed these shares for the sum in this state.

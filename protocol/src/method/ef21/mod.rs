@@ -28,7 +28,7 @@ use super::aggregate::clips;
 use super::codec::{Codec, CodecError, TopK};
 use super::norm::norm;
 use super::numbers::{need, within};
-use super::{Clip, MethodError, MethodNumberError, StreamingDiLoCo, SyncSchedule};
+use super::{Clip, MethodError, MethodNumberError, StreamingDiLoCo};
 
 pub mod step_size;
 
@@ -57,11 +57,6 @@ impl Ef21 {
     pub const MEMBERS: u16 = 32;
     /// The codec of a member's first contribution, for which there is no estimate yet.
     pub const FIRST: Codec = Codec::F32;
-
-    /// The whole model is exchanged once per gradient.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule { first: self.batches, stagger: self.batches, period: self.batches }
-    }
 
     /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {

@@ -3,6 +3,7 @@
 
 use super::step_size::Smoothness;
 use super::*;
+use crate::method::threads::Threads;
 use crate::method::{Contribution, Method, Residual, Rules, SparseLoCo};
 
 /// f_i = <a_i, x>^2 + |x|^2 / 4.
@@ -80,7 +81,7 @@ fn ef21_and_ef14_converge_where_plain_top_1_diverges() {
         });
         let contributions: Vec<_> = contributions.collect();
         let mut arrays = [x.to_vec()];
-        sparse.outer_step(&mut arrays, &contributions, Rules::plain(top_1(3))).unwrap();
+        sparse.outer_step(Threads::ONE, &mut arrays, &contributions, Rules::plain(top_1(3))).unwrap();
         x.copy_from_slice(&arrays[0]);
     };
     let mut residuals = vec![Residual::new(3); 3];

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::Codec;
 use super::numbers::need;
-use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
+use super::{MethodNumberError, StreamingDiLoCo};
 
 pub use schedule::{Branch, Client, Group, Outcome, Schedule, Update, Weighted};
 pub use staleness::Staleness;
@@ -103,11 +103,6 @@ impl FedCompass {
             staleness: self.staleness,
             compat: None,
         }
-    }
-
-    /// The schedule of an update with the largest number of steps.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule { first: self.most_steps, stagger: self.most_steps, period: self.most_steps }
     }
 
     /// Checks that the hyperparameters are within their bounds.

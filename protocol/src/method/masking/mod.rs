@@ -189,13 +189,8 @@ fn majority(sites: &[PeerKey]) -> usize {
     sites.len() / 2 + 1
 }
 
-/// Recovers the masks that remain in a sum of rules 5. Returns `None` if there are too few correct shares.
-pub fn recover(sum: &[Masked<'_>], revealed: &[(PeerKey, Vec<Secret>)]) -> Option<Vec<Mask>> {
-    recover_with(None, sum, revealed)
-}
-
-/// Like [`recover`], with the round's threshold if it has one.
-pub(crate) fn recover_with(
+/// Recovers the masks that remain in a sum, with the round's threshold if it has one. Returns `None` if there are too few correct shares.
+pub(crate) fn recover(
     threshold: Option<usize>,
     sum: &[Masked<'_>],
     revealed: &[(PeerKey, Vec<Secret>)],

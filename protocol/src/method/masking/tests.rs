@@ -55,7 +55,7 @@ fn error_of(counted: &[usize], revealing: &[usize], lies: Option<usize>) -> Opti
         parts.iter_mut().filter(|_| lies == Some(*at)).for_each(|part| part[0] ^= 1);
         (keys[*at], parts)
     });
-    let masks = recover(&sum, &revealed.collect::<Vec<_>>())?;
+    let masks = recover(None, &sum, &revealed.collect::<Vec<_>>())?;
     let weight: u64 = counted.iter().map(|at| weights[*at]).sum();
     let mut mean = vec![0.0; VALUES];
     super::mean(sent.iter().map(|(bytes, _)| &bytes[..]), &masks, weight, &mut mean);
@@ -196,16 +196,12 @@ fn round_keys_give_the_plain_sum_and_bind_the_masks_to_the_roster() {
     let mut mean = [0.0];
     super::mean(
         sent.iter().map(|(bytes, _)| &bytes[..]),
-        &recover_with(Some(4), &sum, &shares).unwrap(),
+        &recover(Some(4), &sum, &shares).unwrap(),
         4,
         &mut mean,
     );
     assert_eq!(mean, [1.625]);
-    assert_eq!(
-        recover_with(Some(3), &sum, &shares[1..]),
-        None,
-        "three shares are on no polynomial of degree 2"
-    );
+    assert_eq!(recover(Some(3), &sum, &shares[1..]), None, "three shares are on no polynomial of degree 2");
 
     // Site 1 is shown a roster with another key for site 4. It shares no mask with site 0 then.
     assert_eq!(sent[1].1.secrets[0], sent[0].1.secrets[1]);

@@ -34,8 +34,8 @@ mod tests;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::MethodNumberError;
 use super::numbers::{need, within};
-use super::{MethodNumberError, SyncSchedule};
 use crate::basics::identity::PeerKey;
 
 pub use audit::Audit;
@@ -83,11 +83,6 @@ impl OneByte {
         let (directions, samples, batch_steps, staleness) = (Directions::Rademacher, 8, 64, 1);
         let (epsilon, audit) = (1e-3, 1.0 / 64.0);
         OneByte { estimator, directions, samples, batch_steps, staleness, epsilon, rate, audit }
-    }
-
-    /// The whole model is updated once per batch of steps.
-    pub fn schedule(&self) -> SyncSchedule {
-        SyncSchedule { first: self.batch_steps, stagger: self.batch_steps, period: self.batch_steps }
     }
 
     /// The direction of a member's sample in a step.

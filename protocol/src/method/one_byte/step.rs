@@ -31,12 +31,7 @@ impl StepRule {
 
 impl OneByte {
     /// Moves the parameters by a whole batch of steps: the logs of its contributors, in the order of their keys.
-    pub fn replay(&self, theta: &mut [f32], opening: &Opening, logs: &[(PeerKey, Log)]) {
-        self.replay_under(StepRule::default(), theta, opening, logs);
-    }
-
-    /// Like [`OneByte::replay`], under a session's rule.
-    pub(crate) fn replay_under(
+    pub(crate) fn replay(
         &self,
         rule: StepRule,
         theta: &mut [f32],
@@ -47,7 +42,7 @@ impl OneByte {
         for step in 0..self.batch_steps {
             let listed = logs.iter().filter_map(|(key, log)| Some((*key, log.at(step)?)));
             let listed: Vec<_> = listed.collect();
-            self.step_under(rule, theta, opening, step, done, &listed);
+            self.step(rule, theta, opening, step, done, &listed);
             done += listed.len() as u64;
         }
     }
@@ -56,19 +51,7 @@ impl OneByte {
     /// samples; `done` is the number of such entries in the batch's earlier steps. A step with fewer
     /// than half of the selected members is skipped: the sequencer could otherwise list only itself, and
     /// the other members' values are what clips its own.
-    pub fn step(
-        &self,
-        theta: &mut [f32],
-        opening: &Opening,
-        step: u32,
-        done: u64,
-        listed: &[(PeerKey, &[u8])],
-    ) {
-        self.step_under(StepRule::default(), theta, opening, step, done, listed);
-    }
-
-    /// Like [`OneByte::step`], under a session's rule.
-    pub(crate) fn step_under(
+    pub(crate) fn step(
         &self,
         rule: StepRule,
         theta: &mut [f32],

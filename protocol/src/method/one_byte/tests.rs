@@ -101,7 +101,7 @@ fn a_step_is_the_papers() {
     for (estimator, n) in [(Estimator::Spsa, 2.0), (Estimator::Fzoo, 4.0)] {
         let method = numbers(estimator);
         let mut theta = vec![0.25f32; len];
-        method.step(&mut theta, &opening(), 4, 500, &listed);
+        method.step(StepRule::default(), &mut theta, &opening(), 4, 500, &listed);
         // 1, -1, e and e^7, of which the lower median is 1: clipped to 3.
         let e = 1.0f64.exp();
         let derivatives = [1.0, -1.0, e, 3.0];
@@ -155,7 +155,7 @@ fn a_step_of_fewer_than_half_moves_nothing_and_half_do_not_say_how_large_the_oth
     let (method, keys) = (numbers(Estimator::Fzoo), [PeerKey([1; 32]), PeerKey([2; 32])]);
     let moved = |selected, listed: &[(PeerKey, &[u8])]| {
         let mut theta = vec![0.25f32; 64];
-        method.step(&mut theta, &Opening { drawn: selected, ..opening() }, 0, 0, listed);
+        method.step(StepRule::default(), &mut theta, &Opening { drawn: selected, ..opening() }, 0, 0, listed);
         theta.iter().map(|value| (value - 0.25).abs()).fold(0.0, f32::max)
     };
     let huge: (PeerKey, &[u8]) = (keys[0], &[127, 127]);
@@ -174,7 +174,7 @@ fn flexible_steps_grow_with_the_root_of_their_members_and_outlast_the_schedule()
             |member| (PeerKey([member; 32]), if member == 0 { &[64u8, 0][..] } else { &[0, 0][..] });
         let (listed, mut theta): (Vec<_>, _) = ((0..members).map(samples).collect(), [0.0f32]);
         let opening = Opening { drawn: 16, counted, ..opening() };
-        numbers(Estimator::Fzoo).step_under(rule, &mut theta, &opening, 0, 0, &listed);
+        numbers(Estimator::Fzoo).step(rule, &mut theta, &opening, 0, 0, &listed);
         theta[0].abs()
     };
     assert_eq!([moved(1, 0), moved(4, 0), moved(1, 5000)], [0.25, 0.125, 0.0125]);
@@ -183,7 +183,7 @@ fn flexible_steps_grow_with_the_root_of_their_members_and_outlast_the_schedule()
 #[test]
 fn an_empty_step_moves_nothing() {
     let mut theta = vec![0.25f32; 100];
-    numbers(Estimator::Spsa).step(&mut theta, &opening(), 0, 0, &[]);
+    numbers(Estimator::Spsa).step(StepRule::default(), &mut theta, &opening(), 0, 0, &[]);
     assert_eq!(theta, vec![0.25; 100]);
 }
 

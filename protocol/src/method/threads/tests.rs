@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::*;
 use crate::agreed::state::Array;
-use crate::method::aggregate::{Rules, aggregate_on};
+use crate::method::aggregate::{Rules, aggregate};
 use crate::method::{Contribution, EncodedMean, OuterOptimizer, chunk_clip, outer_gain};
 
 fn threads(count: usize) -> Threads {
@@ -48,7 +48,7 @@ fn any_number_of_threads_adds_whole_updates_in_their_order() {
         updates.iter().for_each(|update| codec.decode_add(&update.bytes, 1.0 / 3.0, &mut expected).unwrap());
         for count in [1, 2, 7] {
             let mut mean = vec![9.0; VALUES];
-            aggregate_on(threads(count), Rules::plain(codec), &updates, &mut mean).unwrap();
+            aggregate(threads(count), Rules::plain(codec), &updates, &mut mean).unwrap();
             assert!(mean == expected, "{codec} on {count} threads");
             // Updates that are alike are not clipped.
             let (clipped, _) = chunk_clip::mean(threads(count), codec, 9.0, &updates, VALUES).unwrap();
@@ -72,8 +72,7 @@ fn the_first_unusable_update_is_named_whichever_thread_finds_it() {
     let mut updates = [1, 2, 3, 4].map(|seed| update(Codec::E3M0, 512, seed));
     updates[1].bytes.pop();
     updates[3].bytes.pop();
-    let (index, _) =
-        aggregate_on(threads(4), Rules::plain(Codec::E3M0), &updates, &mut [0.0; 512]).unwrap_err();
+    let (index, _) = aggregate(threads(4), Rules::plain(Codec::E3M0), &updates, &mut [0.0; 512]).unwrap_err();
     assert_eq!(index, 1);
 }
 
@@ -94,7 +93,7 @@ fn speed_of_averaging() {
         let updates = vec![update(codec, values, 1); UPDATES];
         for threads in [1, 2].map(threads) {
             let plain =
-                nanoseconds(&mut || drop(aggregate_on(threads, Rules::plain(codec), &updates, &mut mean)));
+                nanoseconds(&mut || drop(aggregate(threads, Rules::plain(codec), &updates, &mut mean)));
             let clipped = nanoseconds(&mut || drop(chunk_clip::mean(threads, codec, 2.0, &updates, values)));
             let [plain, clipped] = [plain, clipped].map(|time| time / UPDATES as f64);
             println!(

@@ -17,7 +17,6 @@ use crate::session::collect::spot_checks::Check;
 use crate::session::context::Context;
 use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
 use crate::session::machines::catch_up::CatchUp;
-use crate::session::machines::worker::RESET_OPTIMIZER;
 use crate::session::message::Validation;
 use crate::session::readiness::Readiness;
 
@@ -215,7 +214,7 @@ impl Contribute {
         }
         let earlier = self.orders.optimizer_height.replace(cx.height());
         if earlier.is_some_and(|height| cx.state.control.rollback_after(height).is_some()) {
-            return Some((Order::Change, RESET_OPTIMIZER));
+            return Some((Order::Change, Work::ResetOptimizer));
         }
         if std::mem::take(&mut self.orders.evaluate) {
             return Some((Order::Evaluate, Work::Evaluate { outer: cx.state.arrays[0].clone() }));

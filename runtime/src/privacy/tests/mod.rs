@@ -86,7 +86,7 @@ fn encode(site: Site, charter: &Charter) -> Result<Vec<u8>, EngineFailure> {
     match execute(
         site,
         charter,
-        Work::Encode { slot: Slot { stream: 0, ordinal: 7 }, outer, estimate: None, noise: 0 },
+        Work::Encode { slot: Slot { stream: 0, ordinal: 7 }, outer, estimate: None, codec: None, noise: 0 },
     ) {
         WorkDone::Encoded { bytes, .. } => Ok(bytes),
         WorkDone::Failed(failure) => Err(failure),
@@ -239,7 +239,8 @@ fn on_a_full_disk_an_update_waits_until_it_is_charged() {
         // The first write fails, and deletes this link.
         std::os::unix::fs::symlink("/dev/full", folder.path().join("privacy.json.tmp")).unwrap();
         let (slot, outer) = (Slot { stream: 0, ordinal: 0 }, charter.genesis_state().outer(0).clone());
-        let done = gate.execute(Work::Encode { slot, outer, estimate: None, noise: 0 }, || is_wanted);
+        let done =
+            gate.execute(Work::Encode { slot, outer, estimate: None, codec: None, noise: 0 }, || is_wanted);
         assert_eq!(matches!(done, WorkDone::Encoded { .. }), is_wanted);
         assert_eq!(release(&folder, 9), if is_wanted { 4 } else { 5 });
     }

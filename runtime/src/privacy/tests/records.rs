@@ -112,7 +112,8 @@ fn records_are_sampled_clipped_and_noised_until_the_budget_is_spent_across_resta
     assert!(mean.abs() < 0.07 && (variance - 4.0).abs() < 0.2, "{mean} {variance}");
 
     let outer = charter.genesis_state().outer(0).clone();
-    let last = Work::Encode { slot: Slot { stream: 0, ordinal: 7 }, outer, estimate: None, noise: 0 };
+    let last =
+        Work::Encode { slot: Slot { stream: 0, ordinal: 7 }, outer, estimate: None, codec: None, noise: 0 };
     assert!(
         matches!(restarted().execute(last, || false), WorkDone::Encoded { .. }),
         "the last steps are paid for"

@@ -73,11 +73,12 @@ fn in_any_order_of_commands_an_update_has_enough_new_rows_and_records_or_none() 
         for draw in Hash::of(&[seed]).0 {
             let work = match draw % 8 {
                 0 => Work::Reset { outer: vec![outer.clone()], forget: false },
-                1 => Work::Merge { fragment: 0, outer: outer.clone(), alpha: 0.0 },
+                1 => Work::Merge { fragment: 0, outer: outer.clone(), alpha: 0.0, lookahead: 0.0 },
                 2..5 => Work::Encode {
                     slot: Slot { stream: 0, ordinal: 0 },
                     outer: outer.clone(),
                     estimate: None,
+                    codec: None,
                     noise: 0,
                 },
                 _ => Work::Train { samples: Samples::Own, progress: vec![0.0; 1 + usize::from(draw / 8)] },

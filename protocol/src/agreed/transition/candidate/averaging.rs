@@ -94,7 +94,12 @@ impl CandidateJob {
         let threads = self.threads;
         if let Some(codec) = manifest.exact_codec(aggregation.slot.stream.into()) {
             let mut mean = vec![0.0; values];
-            aggregate::aggregate(Rules { codec, clip: None, ..rules }, contributions, &mut mean)?;
+            aggregate::aggregate(
+                Threads::ONE,
+                Rules { codec, clip: None, ..rules },
+                contributions,
+                &mut mean,
+            )?;
             arrays[0].iter_mut().zip(mean).for_each(|(value, mean)| *value -= mean);
             return Ok(Vec::new());
         }
@@ -112,7 +117,7 @@ impl CandidateJob {
         if contributions.is_empty()
             || chunks.is_none() && gradients.is_none() && encoding.is_none() && !has_gain && !has_full_weights
         {
-            let found = method.outer_step_on(threads, arrays, contributions, rules)?;
+            let found = method.outer_step(threads, arrays, contributions, rules)?;
             if matches!(rules.combine, Combine::Mean | Combine::FedHyper(_)) && self.charter.features.recovery
             {
                 self.sizes.extend(UpdateSizes::of(aggregation, contributions, &found));
@@ -137,7 +142,7 @@ impl CandidateJob {
                     None if has_full_weights => {
                         full_weights::mean(threads, rules, contributions, &arrays[0], &mut mean)?
                     }
-                    None => aggregate::aggregate_on(threads, rules, contributions, &mut mean)?,
+                    None => aggregate::aggregate(threads, rules, contributions, &mut mean)?,
                 };
                 (mean, found)
             }

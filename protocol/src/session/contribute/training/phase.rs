@@ -1,16 +1,17 @@
 //! Keeps this peer in phase with the others, by making a contribution due earlier or later than H steps
-//! after the last one.
+//! after the last one. This concerns the schedules whose members train on their own for a slot: `steps`, `timed` and `co2`.
 
-use super::{InFlight, Training};
+use super::shared::Shared;
 use crate::agreed::block::Slot;
+use crate::agreed::membership::{ControlPage, Lease, MISSED_LIMIT, positions};
 use crate::method::SyncSchedule;
 
-impl Training {
+impl Shared {
     /// Brings forward the contributions that would be too late at this step time, in microseconds.
     pub(super) fn hurry(&mut self, step_time: u64) {
         let period = u64::from(self.period());
         // A returning peer does not know the others' phase; on average they are halfway.
-        let back = (self.adrift && self.trains_on()).then_some(period / 2);
+        let back = (self.adrift && self.charter.manifest.method.trains_on()).then_some(period / 2);
         let most = back.into_iter().chain(self.steps_within_deadline(step_time)).min();
         let Some(most) = most.filter(|most| *most < period) else { return };
         for index in 0..self.streams.len() {
@@ -26,31 +27,51 @@ impl Training {
         (manifest.deadline.maximum.0 / 4 * 3).checked_div(open)
     }
 
-    /// If peers keep training during an exchange, the next period starts at the step where a
-    /// contribution would have been just in time for this certificate. Otherwise one late peer would
-    /// leave all others permanently a period ahead of their certificates. Returns that step.
-    pub(super) fn follow_certificate(&mut self, index: usize, flight: &InFlight) -> u64 {
-        if !self.trains_on() || self.finish_at.is_some() {
-            return flight.at;
+    /// Moves a stream's next contribution forward to `step`, if it was due later.
+    pub(super) fn bring_forward(&mut self, index: usize, step: u64) {
+        let due = self.streams[index].due;
+        self.streams[index].due = due.min(step);
+        if index == 0 && self.finish_at == Some(due) {
+            // That contribution was to be the last.
+            self.finish_at = Some(due.min(step));
         }
-        let (period, waited) = (self.period(), self.step.saturating_sub(flight.at));
-        let exchange = self.shortest_wait.unwrap_or(0).min(waited);
-        // One that was brought forward waited for more than an exchange.
-        if flight.work.steps >= period {
-            self.shortest_wait = Some(self.shortest_wait.unwrap_or(waited).min(waited));
-        }
-        self.streams[index].due = self.step - exchange + u64::from(period);
-        self.step - exchange
     }
 
-    /// This peer is selected again after a pause. The work left from its last turn counts towards the
-    /// period; otherwise it would be early by that much, and the surplus would grow each time.
-    pub(super) fn begin_turn(&mut self) {
-        if self.trains_on() && self.finish_at.is_none() {
-            self.adrift = false;
-            let schedule = self.own_schedule();
-            for (index, stream) in self.streams.iter_mut().enumerate() {
-                stream.due = self.step + schedule.due(index as u16, 0);
+    /// Makes the contributions due as in a session that begins at this step.
+    pub(super) fn restart_period(&mut self) {
+        let schedule = self.own_schedule();
+        for (index, stream) in self.streams.iter_mut().enumerate() {
+            stream.due = self.step + schedule.due(index as u16, 0);
+        }
+    }
+
+    /// Adopts the control page after a block. Returns `false` if theta must start over, because this peer has just joined, or
+    /// because the lease of its uncounted work has expired and another member gets those samples.
+    pub(super) fn adopt_keeping_work(&mut self, control: &ControlPage) -> bool {
+        let was_member = self.certified.is_member;
+        self.adopt(control);
+        let leased = positions(&self.certified.leases);
+        let in_flight = self.streams[0].own_flights().map(|flight| &flight.work.samples);
+        let mut uncounted = in_flight.chain([&self.samples.used, &self.samples.in_use]);
+        !self.certified.is_member || was_member && uncounted.all(|samples| samples.are_in(&leased))
+    }
+
+    /// Brings contributions forward after a block that has `closed` these slots. A slow member is not waited for, so it contributes
+    /// the steps that it has before it is removed, or before their lease expires.
+    pub(super) fn keep_up(&mut self, control: &ControlPage, closed: &[(Slot, bool)]) {
+        /// The number of slots that it may still miss then.
+        const SPARE: u16 = 2;
+        if self.adrift {
+            closed.iter().for_each(|(slot, _)| self.join_in(*slot, &control.closed));
+        }
+        let Some(member) = control.member(&self.me) else { return };
+        let (max_lag, used) = (self.charter.manifest.max_lag, &self.samples.used);
+        let ends = |lease: &&Lease| lease.granted.saturating_add(max_lag) <= control.closed[0] + 1;
+        let ending = positions(&member.leases.iter().filter(ends).copied().collect::<Vec<_>>());
+        let expires = member.missed[0] > 0 && used.without(&ending).len() < used.len();
+        for (index, (stream, missed)) in self.streams.iter_mut().zip(&member.missed).enumerate() {
+            if (*missed + SPARE >= MISSED_LIMIT || index == 0 && expires) && stream.in_flight.is_empty() {
+                stream.due = stream.due.min(self.step);
             }
         }
     }
@@ -86,12 +107,7 @@ impl Training {
     }
 
     /// The schedule in this peer's own steps.
-    pub(super) fn own_schedule(&self) -> SyncSchedule {
-        let steps = self.period();
-        let schedule = self.charter.manifest.method.schedule();
-        match steps == schedule.period {
-            true => schedule,
-            false => SyncSchedule { first: steps, stagger: steps / self.streams.len() as u32, period: steps },
-        }
+    fn own_schedule(&self) -> SyncSchedule {
+        SyncSchedule::spread(self.period(), self.streams.len() as u16)
     }
 }

@@ -5,8 +5,8 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use super::{Change, Stream, Training};
-use crate::agreed::block::Work as ClaimedWork;
+use super::Training;
+use super::shared::{InFlight, Shared};
 use crate::agreed::membership::positions;
 use crate::agreed::state::{Array, State, digest_of};
 use crate::basics::identity::Hash;
@@ -15,7 +15,7 @@ use crate::basics::positions::Positions;
 /// What a checkpoint keeps of the schedule.
 #[derive(Debug, Clone, Encode, Decode)]
 pub struct SavedTraining {
-    step: u64,
+    pub(super) step: u64,
     due: Vec<u64>,
     steps: Vec<u32>,
     tokens: Vec<u64>,
@@ -25,6 +25,10 @@ pub struct SavedTraining {
 }
 
 impl SavedTraining {
+    pub(super) fn has_steps(&self) -> bool {
+        self.steps.iter().any(|steps| *steps > 0)
+    }
+
     /// Drops the outer parameters, and returns their digest.
     pub(in crate::session) fn leave_out_base(&mut self) -> Hash {
         digest_of(self.base.drain(..).map(|base| base.0.digest()))
@@ -58,81 +62,67 @@ impl<C> Decode<C> for Base {
     }
 }
 
-impl Training {
-    /// The state to save; theta must be settled. Work in flight is still in theta, except with CO2.
-    pub fn save(&self) -> SavedTraining {
-        let flights = |stream: &Stream| {
-            let flights = stream.own_flights().filter(|_| !self.has_rounds());
-            flights.map(|flight| flight.work.clone()).collect::<Vec<ClaimedWork>>()
-        };
-        // Work that must be put back is not in theta yet and may have to wait for a slot, so it is
-        // dropped.
-        let is_whole = |stream: &Stream| !stream.sent && stream.uncounted.is_empty();
-        let in_theta = |stream: &Stream, own: u64, of: fn(&ClaimedWork) -> u64| {
-            let own = if is_whole(stream) { own } else { 0 };
-            flights(stream).iter().fold(own, |sum, work| sum + of(work))
-        };
-        let steps = |stream: &Stream| {
-            in_theta(stream, stream.steps.into(), |work| work.steps.into()).try_into().unwrap_or(u32::MAX)
-        };
-        let tokens = |stream: &Stream| in_theta(stream, stream.tokens, |work| work.tokens);
-        let mut used = Positions::default();
-        flights(&self.streams[0]).iter().for_each(|work| used.extend(work.samples.pieces().iter().copied()));
-        if is_whole(&self.streams[0]) {
-            used.extend(self.used.pieces().iter().copied());
-        }
-        SavedTraining {
-            step: self.step,
-            due: self.streams.iter().map(|stream| stream.due).collect(),
-            steps: self.streams.iter().map(steps).collect(),
-            tokens: self.streams.iter().map(tokens).collect(),
-            used,
-            base: self.streams.iter().map(|stream| Base(stream.base.clone())).collect(),
-        }
-    }
+/// The part of a peer's uncounted work that theta holds.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum InTheta {
+    Nothing,
+    Unsent,
+    /// The work in flight too.
+    All,
+}
 
-    /// Resumes from a checkpoint in `state`, with theta and the optimizer restored by the engine.
-    ///
-    /// If a contribution of this peer was counted since (or may have been), or the lease behind the
-    /// uncounted work moved on, theta <- outer and only the optimizer state is kept. Otherwise theta is
-    /// rebased: the next contribution carries the uncounted work, once.
-    pub fn restore(&mut self, saved: SavedTraining, state: &State, counted_since: bool) {
-        // Theta has no local work if all of it was sent, or if it always equals the outer parameters.
-        let all_sent = self.has_rounds() && saved.steps.iter().all(|steps| *steps == 0);
-        // With secure aggregation the saved work may have been sent since, and it must not enter a second sum.
-        let holds_work = !all_sent && !self.stays_at_outer() && !self.charter.is_masked();
-        let goes_on = !counted_since
-            && holds_work
-            && [saved.due.len(), saved.steps.len(), saved.tokens.len(), saved.base.len()]
-                .iter()
-                .all(|len| *len == self.streams.len())
-            && saved.base.iter().enumerate().all(|(f, base)| base.0.len() == state.outer(f).len())
-            && saved.used.are_in(&positions(&self.leases));
-        self.step = saved.step;
-        self.start_over(state);
-        self.forget = counted_since;
-        if !goes_on || self.has_batches() {
-            return;
-        }
-        let rounds = self.has_rounds();
-        self.reset = false;
-        self.used = saved.used;
-        for (index, stream) in self.streams.iter_mut().enumerate() {
-            stream.due = saved.due[index];
-            stream.steps = saved.steps[index];
-            stream.tokens = saved.tokens[index];
-            let base = saved.base[index].0.clone();
-            if rounds {
-                (stream.base, stream.sent) = (base, false);
-            } else if base != stream.base {
-                stream.changes.push_back(Change::Rebase { base, now: stream.base.clone() });
+impl Shared {
+    pub(super) fn save(&self, in_theta: InTheta) -> SavedTraining {
+        let (mut steps, mut tokens, mut used) = (Vec::new(), Vec::new(), Positions::default());
+        let has_unsent = in_theta != InTheta::Nothing;
+        for (index, stream) in self.streams.iter().enumerate() {
+            let mut sum = if has_unsent { (stream.steps, stream.tokens) } else { (0, 0) };
+            for InFlight { work, .. } in stream.own_flights().filter(|_| in_theta == InTheta::All) {
+                sum = (sum.0.saturating_add(work.steps), sum.1 + work.tokens);
+                if index == 0 {
+                    used.extend(work.samples.pieces().iter().copied());
+                }
             }
+            steps.push(sum.0);
+            tokens.push(sum.1);
+        }
+        if has_unsent {
+            used.extend(self.samples.used.pieces().iter().copied());
+        }
+        let due = self.streams.iter().map(|stream| stream.due).collect();
+        let base = self.streams.iter().map(|stream| Base(stream.base.clone())).collect();
+        SavedTraining { step: self.step, due, steps, tokens, used, base }
+    }
+
+    /// Whether the saved work fits this session, and its samples are still leased.
+    pub(super) fn can_resume(&self, saved: &SavedTraining, state: &State) -> bool {
+        let lengths = [saved.due.len(), saved.steps.len(), saved.tokens.len(), saved.base.len()];
+        // With secure aggregation the saved work may have been sent since, and it must not enter a second sum.
+        !self.charter.is_masked()
+            && lengths == [self.streams.len(); 4]
+            && saved.base.iter().enumerate().all(|(f, base)| base.0.len() == state.outer(f).len())
+            && saved.used.are_in(&positions(&self.certified.leases))
+    }
+
+    /// Takes up the saved work, with theta still relative to the saved outer parameters.
+    pub(super) fn resume(&mut self, saved: SavedTraining) {
+        (self.reset, self.samples.used) = (false, saved.used);
+        for (index, (stream, base)) in self.streams.iter_mut().zip(saved.base).enumerate() {
+            (stream.due, stream.base) = (saved.due[index], base.0);
+            (stream.steps, stream.tokens) = (saved.steps[index], saved.tokens[index]);
         }
     }
 
+    pub(super) fn resume_and_rebase(&mut self, saved: SavedTraining, state: &State) {
+        self.resume(saved);
+        (0..self.streams.len()).for_each(|index| self.rebase(index, state.outer(index)));
+    }
+}
+
+impl Training {
     /// Whether theta is relative to the present outer parameters, so that it can be saved.
     pub fn is_settled(&self) -> bool {
-        !self.reset && self.streams.iter().all(|stream| stream.changes.is_empty())
+        !self.shared.reset && self.shared.streams.iter().all(|stream| stream.changes.is_empty())
     }
 }
 

@@ -1,14 +1,14 @@
 //! Tests of the local schedule, command by command.
 
-mod rounds;
+mod co2;
 
 use super::*;
-use crate::agreed::block::Closing;
 use crate::agreed::committee::{Committee, QuorumRule};
 use crate::agreed::manifest::{Data, DataFile, Manifest, Origin, Parent};
+use crate::agreed::state::Array;
 use crate::basics::identity::{Hash, Signer};
 use crate::method::{Method, MethodName, Overrun};
-use crate::session::machines::worker::Work;
+use crate::session::machines::speeds::Speeds;
 
 const STEP: Span = Span::millis(10);
 
@@ -17,6 +17,8 @@ const STEP: Span = Span::millis(10);
 struct Peer {
     training: Training,
     state: State,
+    /// What it did to theta since it was last asked.
+    changes: Vec<String>,
 }
 
 /// What a peer did that others see.
@@ -61,11 +63,12 @@ impl Peer {
     fn at(charter: Arc<Charter>, state: State) -> Peer {
         let mut training = Training::new(charter, keys()[0], &state);
         training.set_draws(&[(0, keys().to_vec()), (0, keys().to_vec())]);
-        Peer { training, state }
+        Peer { training, state, changes: Vec::new() }
     }
 
     /// Runs commands until one has a visible effect.
     fn goes_on(&mut self) -> Did {
+        let first = |outer: Array| outer.to_vec()[0];
         loop {
             match self.training.next(&self.state) {
                 Next::Contribute(slot) => panic!("{slot:?} has no batch"),
@@ -78,6 +81,11 @@ impl Peer {
                     self.training.announced(slot, work);
                     return Did::Contributed(slot, self.training.step());
                 }
+                Next::Work(Work::Begin { outer, .. }) => self.changes.push(format!("begin {}", first(outer))),
+                Next::Work(Work::Rebase { base, now, .. }) => {
+                    self.changes.push(format!("rebase {} to {}", first(base), first(now)));
+                }
+                Next::Work(Work::PutBack { slot }) => self.changes.push(format!("put back {}", slot.ordinal)),
                 Next::Work(_) => {}
                 Next::Wait(waiting) => return Did::Waits(waiting),
             }
@@ -110,7 +118,7 @@ fn a_jump_clears_the_residual_and_lost_work_does_not() {
 #[test]
 fn a_peer_that_waits_for_a_certificate_contributes_to_earlier_slots_first() {
     let mut peer = Peer::new();
-    peer.training.streams[0].due = 100;
+    peer.training.shared.streams[0].due = 100;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 6));
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 7));
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Certificate));
@@ -120,7 +128,7 @@ fn a_peer_that_waits_for_a_certificate_contributes_to_earlier_slots_first() {
 fn a_waiting_site_takes_the_steps_that_an_earlier_slot_needs_for_its_rows() {
     let mut peer = Peer::new();
     peer.training.require_samples(6 * peer.training.samples_per_step());
-    (peer.training.streams[0].due, peer.training.streams[0].encoded_at) = (100, 2);
+    (peer.training.shared.streams[0].due, peer.training.shared.streams[0].encoded_at) = (100, 2);
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 6));
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 8));
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Certificate));
@@ -132,9 +140,9 @@ fn a_due_stream_whose_slot_is_in_flight_hides_no_earlier_one() {
     peer.state.control.closed = vec![1, 0];
     peer.state.control.draws.push(crate::agreed::membership::Draw { ordinal: 1, members: None });
     peer.training.set_draws(&[(1, keys().to_vec()), (0, keys().to_vec())]);
-    peer.training.streams[1].due = 100;
+    peer.training.shared.streams[1].due = 100;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 1), 4));
-    peer.training.streams[0].due = 5;
+    peer.training.shared.streams[0].due = 5;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 5));
 }
 
@@ -142,10 +150,10 @@ fn a_due_stream_whose_slot_is_in_flight_hides_no_earlier_one() {
 fn a_contribution_signed_before_a_restart_makes_the_next_one_due_a_slot_later() {
     let mut peer = Peer::new();
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 4));
-    let work = peer.training.streams[0].in_flight.pop_front().unwrap().work;
-    peer.training.streams[0].due = 4;
+    let work = peer.training.shared.streams[0].in_flight.pop_front().unwrap().work;
+    peer.training.shared.streams[0].due = 4;
     peer.training.restore_announced(slot(0, 0), work);
-    assert_eq!(peer.training.streams[0].due, 8);
+    assert_eq!(peer.training.shared.streams[0].due, 8);
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Certificate));
 }
 
@@ -155,13 +163,13 @@ fn without_samples_to_train_on_the_work_at_hand_is_contributed() {
     assert!(matches!(peer.training.next(&peer.state), Next::Work(Work::Reset { .. })));
     let Next::Work(Work::Train { .. }) = peer.training.next(&peer.state) else { panic!("it trains") };
     peer.training.trained(1, STEP);
-    peer.training.leases.clear();
+    peer.training.shared.certified.leases.clear();
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 1));
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 1));
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Turn));
 
     let mut fresh = Peer::new();
-    fresh.training.leases.clear();
+    fresh.training.shared.certified.leases.clear();
     assert_eq!(fresh.goes_on(), Did::Waits(Waiting::Turn), "it has done nothing yet");
 }
 
@@ -182,7 +190,7 @@ fn a_peer_contributes_only_to_slots_that_it_is_selected_for() {
 #[test]
 fn a_last_contribution_that_comes_earlier_is_still_the_last() {
     let mut peer = Peer::new();
-    peer.training.streams[0].due = 100;
+    peer.training.shared.streams[0].due = 100;
     assert!(matches!(peer.training.next(&peer.state), Next::Work(Work::Reset { .. })));
     let Next::Work(Work::Train { .. }) = peer.training.next(&peer.state) else { panic!("it trains") };
     peer.training.trained(1, STEP);
@@ -190,19 +198,19 @@ fn a_last_contribution_that_comes_earlier_is_still_the_last() {
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 6));
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 7));
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Turn));
-    peer.training.streams.iter_mut().for_each(|stream| stream.in_flight.clear());
+    peer.training.shared.streams.iter_mut().for_each(|stream| stream.in_flight.clear());
     assert!(peer.training.is_finished());
 }
 
 #[test]
 fn peers_fall_into_phase_with_those_that_announced_at_the_same_time() {
     let mut peer = Peer::new();
-    peer.training.streams[1].due = 100;
+    peer.training.shared.streams[1].due = 100;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 4));
     // At a peer that is in step stream 1 comes 2 steps after stream 0, and stream 0 again after 4.
-    peer.training.streams[0].in_flight.clear();
-    peer.training.fall_into_step(slot(0, 0), 4, &[1, 0]);
-    assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (8, 6));
+    peer.training.shared.streams[0].in_flight.clear();
+    peer.training.shared.fall_into_step(slot(0, 0), 4, &[1, 0]);
+    assert_eq!((peer.training.shared.streams[0].due, peer.training.shared.streams[1].due), (8, 6));
 }
 
 /// A peer that comes back in the middle of a period must not train four full steps, or the others wait
@@ -211,16 +219,20 @@ fn peers_fall_into_phase_with_those_that_announced_at_the_same_time() {
 fn a_returning_peer_contributes_when_the_others_do() {
     let mut peer = Peer::new();
     peer.training.start_over(&peer.state.clone());
-    assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (4, 6));
+    assert_eq!((peer.training.shared.streams[0].due, peer.training.shared.streams[1].due), (4, 6));
     // The others announced to stream 1 just now: stream 0 is next, 2 steps later.
-    peer.training.join_in(slot(1, 0), &[1, 1]);
-    assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (2, 4));
+    peer.training.shared.join_in(slot(1, 0), &[1, 1]);
+    assert_eq!((peer.training.shared.streams[0].due, peer.training.shared.streams[1].due), (2, 4));
     // After a late block, the later ones are a better guide, as long as there is hardly any work.
-    peer.training.join_in(slot(0, 1), &[2, 1]);
-    assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (4, 2));
-    peer.training.streams.iter_mut().for_each(|stream| stream.steps = 3);
-    peer.training.join_in(slot(1, 1), &[2, 2]);
-    assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (2, 2), "only sooner");
+    peer.training.shared.join_in(slot(0, 1), &[2, 1]);
+    assert_eq!((peer.training.shared.streams[0].due, peer.training.shared.streams[1].due), (4, 2));
+    peer.training.shared.streams.iter_mut().for_each(|stream| stream.steps = 3);
+    peer.training.shared.join_in(slot(1, 1), &[2, 2]);
+    assert_eq!(
+        (peer.training.shared.streams[0].due, peer.training.shared.streams[1].due),
+        (2, 2),
+        "only sooner"
+    );
 }
 
 #[test]
@@ -259,10 +271,10 @@ fn the_learning_rate_follows_the_contributors_up_to_its_limit() {
     manifest.set_extensions(extensions);
     let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
     let state = charter.genesis_state();
-    let Peer { mut training, state } = Peer::at(charter, state);
+    let Peer { mut training, state, .. } = Peer::at(charter, state);
     for (contributors, factor) in [(2, 2.0), (5, 3.0), (1, 1.0)] {
         training.set_draws(&[(0, vec![keys()[0]; contributors])]);
-        let work = training.train(u64::MAX, &state);
+        let work = training.shared.train(u64::MAX, &state);
         assert!(matches!(work, Some(Work::ScaleRates(found)) if found == factor), "{contributors}: {work:?}");
     }
 }
@@ -279,12 +291,12 @@ fn a_limited_factor_starts_from_the_planned_rate_and_an_earlier_one_from_a_fract
         manifest.set_extensions(extensions);
         manifest.training.budget_tokens = 800;
         let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
-        let Peer { mut training, state } = Peer::at(charter.clone(), charter.genesis_state());
+        let Peer { mut training, state, .. } = Peer::at(charter.clone(), charter.genesis_state());
         training.set_draws(&[(0, vec![keys()[0]; 4])]);
         let factors = [0, 200, 400].map(|tokens| {
-            training.counted_tokens = tokens;
-            training.train(u64::MAX, &state);
-            training.rate_factor
+            training.shared.certified.counted_tokens = tokens;
+            training.shared.train(u64::MAX, &state);
+            training.shared.engine.rate_factor
         });
         assert_eq!(factors, expected);
     }
@@ -293,12 +305,12 @@ fn a_limited_factor_starts_from_the_planned_rate_and_an_earlier_one_from_a_fract
 /// With one step and two, the weighted mean of the updates has 5/3 of the 3 steps. With seven and ten, it has 149/17 of the 17.
 #[test]
 fn a_slower_member_counts_as_a_fraction_for_the_learning_rate() {
-    let Peer { training, mut state } = Peer::new();
+    let Peer { training, mut state, .. } = Peer::new();
     for (speeds, expected) in
         [([1000, 2000], 1.8), ([700, 1000], 1.94), ([1000, 1010], 2.0), ([1000, 0], 1.0), ([0, 0], 1.0)]
     {
         state.control.members.iter_mut().zip(speeds).for_each(|(member, speed)| member.speed = speed);
-        let found = Speeds::new(&training.charter, &state.control, None).effective_members();
+        let found = Speeds::new(&training.shared.charter, &state.control, None).effective_members();
         assert_eq!(found, (256.0_f32 * expected).ceil() / 256.0, "{speeds:?}");
     }
 }

@@ -122,17 +122,13 @@ pub trait Engine {
     fn loads_checkpoints(&self) -> bool {
         true
     }
-    /// Like [`Engine::save`], with the method's own arrays. An engine that writes to a file can avoid copying them.
-    #[doc(hidden)]
-    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
-        saved_with(self, arrays)
-    }
-    /// Like [`Engine::save_with`], but the bytes are valid only after the returned function has succeeded, if there is one.
+    /// Like [`Engine::save`], with the method's own arrays. An engine that writes to a file can avoid copying them. The bytes are
+    /// valid only after the returned function has succeeded, if there is one.
     #[doc(hidden)]
     fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
-        Ok((self.save_with(arrays)?, None))
+        Ok((saved_with(self, arrays)?, None))
     }
-    /// Restores what `save_with` returned, and returns its arrays, which have these lengths.
+    /// Restores what `start_saving` returned, and returns its arrays, which have these lengths.
     #[doc(hidden)]
     fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
         loaded_with(self, bytes, lengths)
@@ -155,7 +151,7 @@ pub fn corrected(
     write(engine, ranges, &theta)
 }
 
-/// The default implementation of [`Engine::save_with`]: the engine's bytes, followed by the arrays.
+/// The default implementation of [`Engine::start_saving`]: the engine's bytes, followed by the arrays.
 #[doc(hidden)]
 pub fn saved_with(engine: &mut (impl Engine + ?Sized), arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
     let mut bytes = engine.save()?;

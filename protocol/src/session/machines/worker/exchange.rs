@@ -1,35 +1,10 @@
 //! The commands of an exchange: encoding a fragment, and merging its new outer parameters.
 
-use super::engine::{Engine, EngineFailure, read, write};
-use super::lending::Lender;
-use super::self_check::SelfCheck;
-use super::sender::{Correction, Feedback, Sender};
-use super::{FAST_SLOT, Remainder, WorkDone, Worker};
+use super::engine::{Engine, EngineFailure};
+use super::{Remainder, WorkDone, Worker};
 use crate::agreed::block::Slot;
-use crate::agreed::charter::Charter;
 use crate::agreed::state::Array;
-use crate::method::Residual;
-use crate::method::buffers::Buffers;
 use crate::method::codec::{Codec, CodecError};
-
-/// The senders of a session whose fragments have these lengths.
-pub(super) fn senders(charter: &Charter, lengths: impl Iterator<Item = usize>) -> Vec<Lender<Sender>> {
-    let (method, buffers) = (&charter.manifest.method, Buffers::default());
-    let statistics = charter.manifest.statistics_fragment().map(|(fragment, _)| fragment);
-    let sender = |(fragment, length)| {
-        let (mut sender, is_trained) = (Sender::default(), statistics != Some(fragment));
-        let gamma = method.kept_in_theta();
-        sender.feedback =
-            method.feedback().map(|beta| Feedback { residual: Residual::new(length), beta, gamma });
-        sender.keeps_steps = is_trained && charter.features.keeps_steps;
-        // Running statistics may leap.
-        sender.check =
-            (is_trained && charter.features.recovery && !method.sends_gradients()).then(SelfCheck::default);
-        sender.buffers = buffers.clone();
-        Lender::new(sender)
-    };
-    lengths.enumerate().map(sender).collect()
-}
 
 impl<E: Engine> Worker<E> {
     pub(super) fn codec(&self) -> Result<Codec, EngineFailure> {
@@ -38,19 +13,15 @@ impl<E: Engine> Worker<E> {
             .ok_or_else(|| EngineFailure::Other("this method does not send parameter differences".into()))
     }
 
-    /// The codec of the update that is encoded with this `noise`.
-    fn codec_for(&self, noise: u64) -> Result<Codec, EngineFailure> {
-        self.fast_codec.filter(|_| noise & FAST_SLOT != 0).map_or_else(|| self.codec(), Ok)
-    }
-
     /// Copies a fragment out of the engine. The rest of its encoding needs only that copy.
     pub(super) fn start_encoding(
         &mut self,
         slot: Slot,
         outer: Array,
+        codec: Option<Codec>,
         noise: u64,
     ) -> Result<Remainder, EngineFailure> {
-        let (fragment, codec) = (usize::from(slot.stream), self.codec_for(noise)?);
+        let (fragment, codec) = (usize::from(slot.stream), codec.map_or_else(|| self.codec(), Ok)?);
         let mut sender = self.senders[fragment].lend();
         let mut theta = sender.buffers.take(outer.len());
         self.engine.read_fragment(&self.ranges[fragment], &mut theta)?;
@@ -67,8 +38,14 @@ impl<E: Engine> Worker<E> {
     }
 
     /// Encodes a fragment's difference on this thread. Without a residual the engine does that, since it may add noise.
-    pub(super) fn encode(&mut self, slot: Slot, outer: Array, noise: u64) -> Result<WorkDone, EngineFailure> {
-        let (fragment, codec) = (usize::from(slot.stream), self.codec_for(noise)?);
+    pub(super) fn encode(
+        &mut self,
+        slot: Slot,
+        outer: Array,
+        codec: Option<Codec>,
+        noise: u64,
+    ) -> Result<WorkDone, EngineFailure> {
+        let (fragment, codec) = (usize::from(slot.stream), codec.map_or_else(|| self.codec(), Ok)?);
         if self.statistics == Some(fragment) {
             return Ok(WorkDone::Encoded {
                 slot,
@@ -76,12 +53,10 @@ impl<E: Engine> Worker<E> {
             });
         }
         if self.method.feedback().is_some() {
-            return (self.start_encoding(slot, outer, noise)?.finish)();
+            return (self.start_encoding(slot, outer, Some(codec), noise)?.finish)();
         }
         let mut sender = self.senders[fragment].lend();
-        if sender.keeps_steps {
-            sender.keep_theta(read(&mut self.engine, &self.ranges[fragment])?);
-        }
+        sender.keep_theta(&mut self.engine, &self.ranges[fragment])?;
         // The range of a masked update is checked on exact values, after any noise.
         let codec = if self.masked.is_some() { Codec::F32 } else { codec };
         let bytes = self.encode_in_engine(fragment, &outer, codec, noise)?;
@@ -134,20 +109,16 @@ impl<E: Engine> Worker<E> {
         fragment: usize,
         outer: &Array,
         alpha: f32,
+        lookahead: f32,
     ) -> Result<WorkDone, EngineFailure> {
-        let (alpha, lookahead) =
-            if self.looks_ahead && self.statistics != Some(fragment) { (0.0, alpha) } else { (alpha, 0.0) };
-        let (ranges, mut sender) = (&self.ranges[fragment], self.senders[fragment].lend());
         self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer.to_vec()));
-        let buffers = sender.buffers.clone();
-        match sender.counted(outer, alpha, lookahead) {
-            Some(Correction { mut values, mut complete }) => {
-                self.engine.add_pages(ranges, &mut values, &mut complete)?;
-                buffers.give_back(values);
-            }
-            None if alpha == 0.0 => write(&mut self.engine, ranges, &outer.to_vec())?,
-            None => self.engine.merge(ranges, &outer.to_vec(), alpha)?,
-        }
+        self.senders[fragment].lend().merge(
+            &mut self.engine,
+            &self.ranges[fragment],
+            outer,
+            alpha,
+            lookahead,
+        )?;
         self.gradients.iter_mut().for_each(super::Gradients::counted);
         Ok(WorkDone::Applied)
     }
@@ -162,7 +133,7 @@ impl<E: Engine> Worker<E> {
         let mut sender = self.senders[fragment].lend();
         sender.not_counted();
         self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &now.to_vec()));
-        let step = sender.difference(base, now);
+        let step = sender.rebase(base, now);
         self.engine.add_correction(&self.ranges[fragment], &step)?;
         sender.buffers.give_back(step);
         Ok(WorkDone::Applied)

@@ -26,9 +26,9 @@ use std::sync::Arc;
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
 use crate::agreed::state::Array;
-use crate::method::codec::Codec;
+use crate::method::buffers::Buffers;
 use crate::method::masking::FixedPoint;
-use crate::method::{Method, Residual};
+use crate::method::{Method, co2};
 use crate::model::layout::LayoutError;
 use engine::{read, write};
 use gradients::Gradients;
@@ -44,13 +44,12 @@ pub use engine::{
 };
 #[doc(hidden)]
 pub use engine::{Flush, corrected, loaded_with, saved_with};
+pub use work::{Work, WorkDone};
 
 /// Runs commands on an engine.
 pub struct Worker<E> {
     engine: E,
     method: Method,
-    /// The codec of updates in fast rounds, if the session has those.
-    fast_codec: Option<Codec>,
     /// Each fragment as ranges of the engine's buffer, in the fragment's order.
     ranges: Vec<Vec<Range<usize>>>,
     /// The fragment of running statistics, which is sent exactly.
@@ -104,15 +103,17 @@ impl<E: Engine> Worker<E> {
             tensors.iter().map(|(name, offset, len)| (name.as_str(), *offset, *len)).collect();
         let ranges = charter.layout.locate(&tensors)?;
         let steps = Steps::of(&charter.manifest, ranges.len());
-        let lengths = ranges.iter().map(|ranges| ranges.iter().map(Range::len).sum());
+        let buffers = Buffers::default();
+        let senders = ranges.iter().enumerate().map(|(fragment, ranges)| {
+            Lender::new(Sender::new(charter, fragment, ranges.iter().map(Range::len).sum(), buffers.clone()))
+        });
         Ok(Worker {
             weights: charter.manifest.weights() as usize,
             masked: charter.is_masked().then(|| charter.manifest.fixed_point()),
             range_check: Arc::new(RangeCheck::new(&charter.manifest, engine.named_tensors(), ranges.clone())),
             engine,
             method: charter.manifest.method.clone(),
-            fast_codec: charter.features.fast_rounds.map(|fast| fast.update),
-            senders: exchange::senders(charter, lengths),
+            senders: senders.collect(),
             unsent_steps: vec![0; ranges.len()],
             overlaps: charter.manifest.trains_during_exchanges() && !charter.is_masked(),
             looks_ahead: charter.manifest.lookahead().is_some(),
@@ -140,10 +141,10 @@ impl<E: Engine> Worker<E> {
     #[doc(hidden)]
     pub fn start(&mut self, work: Work) -> (WorkDone, Option<Remainder>) {
         let started = match work {
-            Work::Encode { slot, outer, noise, .. }
+            Work::Encode { slot, outer, codec, noise, .. }
                 if self.overlaps && self.statistics != Some(slot.stream.into()) =>
             {
-                self.start_encoding(slot, outer, noise).map(|rest| (WorkDone::Applied, Some(rest)))
+                self.start_encoding(slot, outer, codec, noise).map(|rest| (WorkDone::Applied, Some(rest)))
             }
             Work::Save => self.save().map(|(bytes, flush)| match flush {
                 None => (WorkDone::Saved(bytes), None),
@@ -170,21 +171,23 @@ impl<E: Engine> Worker<E> {
                 self.unsent_steps.iter_mut().for_each(|steps| *steps += losses.len() as u64);
                 Ok(WorkDone::Trained(losses))
             }
-            Work::Encode { slot, outer, estimate, noise } => {
+            Work::Encode { slot, outer, estimate, codec, noise } => {
                 let done = match &mut self.gradients {
                     Some(gradients) => {
                         let bytes =
                             gradients.encode(&self.ranges[usize::from(slot.stream)], estimate, noise)?;
                         WorkDone::Encoded { slot, bytes }
                     }
-                    None => self.encode(slot, outer, noise)?,
+                    None => self.encode(slot, outer, codec, noise)?,
                 };
                 if let WorkDone::Encoded { bytes, .. } = &done {
                     self.keep(slot, bytes);
                 }
                 Ok(done)
             }
-            Work::Merge { fragment, outer, alpha } => self.merge(fragment, &outer, alpha),
+            Work::Merge { fragment, outer, alpha, lookahead } => {
+                self.merge(fragment, &outer, alpha, lookahead)
+            }
             // Adding the others' change could make a variance negative.
             Work::Rebase { fragment, .. } if self.statistics == Some(fragment) => Ok(WorkDone::Applied),
             Work::Rebase { fragment, base, now } => self.rebase(fragment, &base, &now),
@@ -198,9 +201,7 @@ impl<E: Engine> Worker<E> {
                 Ok(WorkDone::Applied)
             }
             Work::PutBack { slot } => self.put_back(slot),
-            Work::Reset { outer, .. } if outer.is_empty() => {
-                self.engine.reset_optimizer().map(|()| WorkDone::Applied)
-            }
+            Work::ResetOptimizer => self.engine.reset_optimizer().map(|()| WorkDone::Applied),
             Work::Reset { outer, forget } => self.reset(&outer, forget),
             Work::Measure { opening, step, member, lists, samples } => {
                 self.apply_lists(&opening, &lists)?;
@@ -230,7 +231,7 @@ impl<E: Engine> Worker<E> {
             is_damaged |= sender.check.as_mut().is_some_and(|check| std::mem::take(&mut check.has_dropped));
             // The residual offsets a lookahead, which theta now loses.
             match forget || self.looks_ahead {
-                true => sender.set_residual(|| Residual::new(length)),
+                true => sender.set_residual(|| vec![0.0; length]),
                 false => sender.not_counted(),
             }
         }
@@ -276,7 +277,7 @@ impl<E: Engine> Worker<E> {
         let mut arrays = self.engine.load_with(bytes, &lengths)?;
         self.gradients.iter_mut().for_each(|gradients| gradients.restore(arrays.pop().unwrap_or_default()));
         for (sender, values) in self.senders.iter().zip(arrays) {
-            sender.lend().set_residual(|| Residual::kept(values));
+            sender.lend().set_residual(|| values);
         }
         Ok(WorkDone::Applied)
     }
@@ -298,7 +299,7 @@ impl<E: Engine> Worker<E> {
         let (_, bytes) = sent.ok_or_else(|| other("the update that was sent is no longer available"))?;
         let (bytes, fragment) = (bytes.clone(), usize::from(slot.stream));
         let mut theta = self.read(fragment)?;
-        let added = self.codec()?.decode_add(&bytes, -1.0, &mut theta);
+        let added = co2::put_back(&mut theta, self.codec()?, &bytes);
         added.map_err(|error| other(&format!("the update that was sent cannot be decoded: {error}")))?;
         self.write(fragment, &theta)
     }
@@ -333,6 +334,3 @@ impl<E: Engine> Worker<E> {
 
 #[cfg(test)]
 mod tests;
-
-pub(crate) use work::{FAST_SLOT, RESET_OPTIMIZER};
-pub use work::{Work, WorkDone};

@@ -36,7 +36,7 @@ impl<E: Engine> Worker<E> {
         let ahead = &mut self.speculation;
         for list in lists {
             let listed: Vec<(PeerKey, &[u8])> = list.iter().map(|(key, bytes)| (*key, &bytes[..])).collect();
-            method.step_under(ahead.rule, &mut ahead.theta, opening, ahead.steps, ahead.done, &listed);
+            method.step(ahead.rule, &mut ahead.theta, opening, ahead.steps, ahead.done, &listed);
             ahead.steps += 1;
             ahead.done += listed.len() as u64;
         }

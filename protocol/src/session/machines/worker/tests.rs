@@ -118,6 +118,7 @@ impl Peer {
             slot: Slot { stream: 0, ordinal: 0 },
             outer,
             estimate: None,
+            codec: None,
             noise: 0,
         }) {
             WorkDone::Encoded { bytes, .. } => {
@@ -134,9 +135,12 @@ impl Peer {
         assert!(matches!(done, WorkDone::Applied), "{done:?}");
     }
 
+    fn merge(&mut self, outer: Array, lookahead: f32) {
+        self.done(Work::Merge { fragment: 0, outer, alpha: 0.0, lookahead });
+    }
+
     fn counted(&mut self) {
-        let outer = self.outer.clone();
-        self.done(Work::Merge { fragment: 0, outer, alpha: 0.0 });
+        self.merge(self.outer.clone(), 0.0);
         assert_eq!(self.theta(), [0.0; 2]);
     }
 
@@ -225,7 +229,8 @@ fn what_was_sent_for_a_round_is_put_back() {
     let slot = |ordinal| Slot { stream: 0, ordinal };
     for (ordinal, first) in [(0, 5.0), (1, 7.0), (2, 9.0)] {
         peer.work(first, 1.0);
-        let encode = Work::Encode { slot: slot(ordinal), outer: outer.clone(), estimate: None, noise: 0 };
+        let encode =
+            Work::Encode { slot: slot(ordinal), outer: outer.clone(), estimate: None, codec: None, noise: 0 };
         assert!(matches!(peer.worker.execute(encode), WorkDone::Encoded { .. }));
         peer.done(Work::Begin { fragment: 0, outer: outer.clone() });
         assert_eq!(peer.theta(), [0.0; 2]);
@@ -302,7 +307,7 @@ impl Descending {
         assert!(matches!(self.peer.worker.execute(train), WorkDone::Trained(losses) if losses.len() == 1));
         let slot = Slot { stream: 0, ordinal: 0 };
         let (outer, estimate) = (self.peer.outer.clone(), self.known.clone());
-        match self.peer.worker.execute(Work::Encode { slot, outer, estimate, noise: 0 }) {
+        match self.peer.worker.execute(Work::Encode { slot, outer, estimate, codec: None, noise: 0 }) {
             WorkDone::Encoded { bytes, .. } => {
                 let codec = if self.known.is_some() { CODEC } else { Codec::F32 };
                 let mut sent = vec![0.0; self.peer.outer.len()];
@@ -349,7 +354,7 @@ fn a_gradient_is_sent_against_what_is_known_of_it_and_momentum_moves_when_it_is_
     // Nothing is sent that was not computed.
     one.peer.reset(false);
     let (outer, estimate, slot) = (one.peer.outer.clone(), None, Slot { stream: 0, ordinal: 1 });
-    let work = Work::Encode { slot, outer, estimate, noise: 0 };
+    let work = Work::Encode { slot, outer, estimate, codec: None, noise: 0 };
     assert!(matches!(one.peer.worker.execute(work), WorkDone::Failed(_)));
 }
 
@@ -374,28 +379,24 @@ fn fedprox_pulls_steps_back_to_where_the_round_began() {
 
 #[test]
 fn tern_loco_keeps_a_fraction_of_the_residual_and_all_steps_since() {
-    let method =
-        TernLoCo { fragments: 1, period: 4, eta: 1.0, gamma: 0.5, beta: 0.25, codec: CODEC, overrun: 3 };
-    let mut peer = Peer::of(Method::TernLoCo(method));
+    let mut peer = Peer::of(tern_loco());
     peer.work(8.0, 4.0);
     assert_eq!(peer.sends(), [8.0, 0.0]);
     // It keeps training by (1, 16) until the certificate moves all outer parameters to -3.
     peer.work(9.0, 20.0);
     peer.outer = Array::new(&vec![-3.0; peer.outer.len()]);
-    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 0.0 });
+    peer.merge(peer.outer.clone(), 0.0);
     assert_eq!(peer.theta(), [-3.0 - 1.0, -3.0 - 0.5 * 4.0 - 16.0]);
     assert_eq!(peer.sends(), [0.0, 16.0 + 0.75 * 4.0]);
 }
 
 #[test]
 fn tern_loco_counts_only_the_contribution_that_was_merged() {
-    let method =
-        TernLoCo { fragments: 1, period: 4, eta: 1.0, gamma: 0.5, beta: 0.25, codec: CODEC, overrun: 3 };
-    let mut peer = Peer::of(Method::TernLoCo(method));
+    let mut peer = Peer::of(tern_loco());
     let zero = peer.outer.clone();
     peer.work(8.0, 4.0);
     assert_eq!(peer.sends(), [8.0, 0.0]);
-    peer.done(Work::Merge { fragment: 0, outer: zero.clone(), alpha: 0.0 });
+    peer.merge(zero.clone(), 0.0);
     // The residual is (0, 4). The next contribution misses its slot, in which the others move the outer parameters to 2.
     peer.work(3.0, 1.0);
     assert_eq!(peer.sends(), [3.0, 0.0]);
@@ -403,7 +404,7 @@ fn tern_loco_counts_only_the_contribution_that_was_merged() {
     peer.done(Work::Rebase { fragment: 0, base: zero.clone(), now: peer.outer.clone() });
     peer.theta()[0] -= 4.0;
     assert_eq!(peer.sends(), [7.0, 0.0]);
-    peer.done(Work::Merge { fragment: 0, outer: zero, alpha: 0.0 });
+    peer.merge(zero, 0.0);
     let residual = 1.0 + 0.25 * 4.0;
     assert_eq!(peer.worker.senders[0].lend().counted_residual().unwrap()[..2], [0.0, residual]);
     assert_eq!(peer.theta(), [0.0, -0.5 * residual]);
@@ -427,13 +428,13 @@ fn steps_that_are_taken_while_another_thread_encodes_go_into_the_next_update() {
     peer.work(8.0, 4.0);
     let (slot, outer) = (Slot { stream: 0, ordinal: 0 }, peer.outer.clone());
     let (done, rest) =
-        peer.worker.start(Work::Encode { slot, outer: outer.clone(), estimate: None, noise: 0 });
+        peer.worker.start(Work::Encode { slot, outer: outer.clone(), estimate: None, codec: None, noise: 0 });
     assert!(matches!(done, WorkDone::Applied));
     peer.work(9.0, 20.0);
     let encoded = std::thread::scope(|scope| {
         let encoding = scope.spawn(|| rest.unwrap().finish());
         // Whichever thread is first, the merge waits for the encoding.
-        peer.done(Work::Merge { fragment: 0, outer, alpha: 0.0 });
+        peer.merge(outer, 0.0);
         encoding.join().unwrap()
     });
     let (WorkDone::Encoded { bytes, .. }, mut sent) = (encoded, vec![0.0; peer.outer.len()]) else {
@@ -449,7 +450,7 @@ fn a_tern_loco_checkpoint_has_the_residual_from_before_the_update_in_flight() {
     let mut peer = Peer::of(tern_loco());
     peer.work(8.0, 4.0);
     peer.sends();
-    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 0.0 });
+    peer.merge(peer.outer.clone(), 0.0);
     peer.work(1.0, 6.0);
     assert_eq!(peer.sends(), [0.0, 6.0 + 0.25 * 4.0]);
     let mut again = Peer::of(tern_loco());
@@ -474,7 +475,7 @@ fn each_page_of_a_merge_gets_its_own_values() {
     let times = |factor: f32| (0..peer.outer.len()).map(|at| factor * at as f32).collect::<Vec<_>>();
     // From zeros, theta goes one outer step further, and beta = 1/4 of the residual has to take that back.
     let (outer, theta, residual) = (Array::new(&times(1.0)), times(2.0), times(4.0));
-    peer.done(Work::Merge { fragment: 0, outer, alpha: 1.0 });
+    peer.merge(outer, 1.0);
     assert!(peer.worker.read(0).unwrap() == theta);
     assert!(*peer.worker.senders[0].lend().counted_residual().unwrap() == residual);
 }
@@ -485,11 +486,11 @@ fn a_lookahead_moves_theta_and_is_no_part_of_the_next_update() {
     peer.work(8.0, 0.0);
     peer.sends();
     peer.outer = Array::new(&vec![-2.0; peer.outer.len()]);
-    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 1.5 });
+    peer.merge(peer.outer.clone(), 1.5);
     assert_eq!(peer.theta(), [-2.0 - 1.5 * 2.0; 2]);
     peer.theta()[1] -= 1.0;
     assert_eq!(peer.sends(), [0.0, 1.0]);
-    peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 1.5 });
+    peer.merge(peer.outer.clone(), 1.5);
     assert_eq!(peer.theta(), [-2.0; 2], "without an outer step, nothing is left of it");
 }
 
@@ -506,7 +507,7 @@ fn an_update_beyond_the_range_of_its_codec_fails_with_the_tensors_name() {
         let (name, start, _) = peer.worker.engine.0[3].clone();
         let mut encode = |value| {
             peer.worker.engine.1[start] = value;
-            peer.worker.encode(Slot { stream: 0, ordinal: 0 }, peer.outer.clone(), 0)
+            peer.worker.encode(Slot { stream: 0, ordinal: 0 }, peer.outer.clone(), None, 0)
         };
         assert!(encode(fits).is_ok(), "{codec}");
         let failure = encode(too_large).unwrap_err().to_string();

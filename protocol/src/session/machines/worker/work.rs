@@ -4,14 +4,9 @@ use super::engine::{EngineFailure, Evaluation, Samples};
 use crate::agreed::block::Slot;
 use crate::agreed::state::Array;
 use crate::basics::identity::PeerKey;
+use crate::method::codec::Codec;
 use crate::method::one_byte::{Measurement, Opening};
 use crate::session::machines::batch::Step;
-
-/// The bit of [`Work::Encode`]'s `noise` that selects the codec of fast rounds. That variant is released, and cannot gain a field.
-pub(crate) const FAST_SLOT: u64 = 1;
-
-/// The command that resets the inner optimizer. [`Work`] is released, and cannot gain a variant.
-pub(crate) const RESET_OPTIMIZER: Work = Work::Reset { outer: Vec::new(), forget: false };
 
 /// A command to the engine.
 #[derive(Debug, Clone)]
@@ -33,7 +28,9 @@ pub enum Work {
         outer: Array,
         /// With EF21, the estimate of this peer's gradient, once a contribution was counted.
         estimate: Option<Array>,
-        /// The seed of the encoding's randomness. With the extension `fast_rounds`, its lowest bit selects their codec.
+        /// The codec, in a slot that does not use the method's.
+        codec: Option<Codec>,
+        /// The seed of the encoding's randomness.
         noise: u64,
     },
     /// The fragment's last contribution was counted: theta <- alpha theta + (1 - alpha) outer, and its
@@ -43,9 +40,10 @@ pub enum Work {
         fragment: usize,
         /// Its outer parameters.
         outer: Array,
-        /// Share of the local parameters kept. With the extension `lookahead`, it is instead the multiple of the outer step by
-        /// which theta runs ahead.
+        /// Share of the local parameters kept.
         alpha: f32,
+        /// With TernLoCo, the multiple of the outer step by which theta then runs ahead.
+        lookahead: f32,
     },
     /// theta += now - base: carries uncounted work over to newer outer parameters.
     Rebase {
@@ -73,14 +71,15 @@ pub enum Work {
         /// The slot.
         slot: Slot,
     },
-    /// theta <- outer, everywhere. The inner optimizer stays, unless an update was dropped as damaged. Without any parameters, it
-    /// resets only that optimizer.
+    /// theta <- outer, everywhere. The inner optimizer stays, unless an update was dropped as damaged.
     Reset {
         /// Outer parameters by fragment.
         outer: Vec<Array>,
         /// Clear the residual too, because a contribution was counted that it does not reflect.
         forget: bool,
     },
+    /// Replace the inner optimizer's state by a fresh one; theta is untouched.
+    ResetOptimizer,
     /// Apply these lists to theta, then measure this step's samples at it.
     Measure {
         /// What the batch of steps opened with.
@@ -148,7 +147,7 @@ pub enum WorkDone {
         /// What was found.
         found: Measurement,
     },
-    /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`, and `Evaluate` without a validation set.
+    /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `ResetOptimizer`, `Restore`, and `Evaluate` without a validation set.
     /// After `Train` or `SpotCheck`, it means that nothing was done, because the samples have not arrived yet. After `Encode` or
     /// `Save`, it means that the engine is free, and that the result follows.
     Applied,
