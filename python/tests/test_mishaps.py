@@ -62,7 +62,7 @@ def test_a_broken_record_is_noticed(last_blocks, roots, complaint):
         node = SimpleNamespace(key="key", certificates=lambda: {(1, "d"), (2, "d")}, events=lambda _: announced)
         chains = [[block(1, 1)], *([last] for last in last_blocks)]
         checks.certificates_are_kept([node] * len(chains), chains)
-        checks.nothing_is_signed_twice([node], chains)
+        checks.nothing_is_signed_twice([node], chains, is_asynchronous=False)
 
     check([block(2, 2)], "xx")
     with pytest.raises(Complaint, match=complaint):

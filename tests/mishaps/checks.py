@@ -184,7 +184,7 @@ def certificates_are_kept(nodes: list[Node], chains: list[list[Object]]) -> None
             expect(is_kept, f"no folder has the certificate that {node} has reported for height {height}")
 
 
-def nothing_is_signed_twice(nodes: list[Node], chains: list[list[Object]]) -> None:
+def nothing_is_signed_twice(nodes: list[Node], chains: list[list[Object]], is_asynchronous: bool) -> None:
     """A key has one update for each slot, which is counted at most once, and no block convicts it of two statements."""
     roots: dict[tuple[str, int, int], str] = {}
     for node in nodes:
@@ -196,5 +196,10 @@ def nothing_is_signed_twice(nodes: list[Node], chains: list[list[Object]]) -> No
         expect(not block["convicted"], f"block {block['height']} convicts {block['convicted']}")
         for slot, update in ((closed, one) for closed in block["closed"] for one in closed["counted"]):
             signed, root = (update["member"], slot["stream"], slot["slot"]), update["root"]
-            expect(not root or roots.setdefault(signed, root) == root, f"another update was counted for {signed}")
+            # A folder may lack the members before its snapshot.
+            if not update["member"]:
+                continue
+            # An asynchronous member numbers its updates by itself.
+            is_announced = is_asynchronous or not root or roots.setdefault(signed, root) == root
+            expect(is_announced, f"another update was counted for {signed}")
             expect(heights.setdefault(signed, block["height"]) == block["height"], f"{signed} was counted twice")

@@ -125,7 +125,7 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
     figures["blocks"] = checks.records_agree(session)
     chains = [[block for block in await node.ask("history") if block["event"] == "height"] for node in session.nodes]
     checks.certificates_are_kept(session.nodes, chains)
-    checks.nothing_is_signed_twice(session.nodes, chains)
+    checks.nothing_is_signed_twice(session.nodes, chains, is_asynchronous="fedcompass" in session.kind.flags)
     leaks = [f"{name}'s {leak}" for name, sixths in figures["usage"].items() for leak in usage.leaks(sixths)]
     expect(not leaks, "; ".join(leaks))
 
