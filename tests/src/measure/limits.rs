@@ -150,16 +150,13 @@ fn size(folder: &Path) -> u64 {
         .sum()
 }
 
-/// The session has one member, since a second one makes each block cost six times as much CPU time. Its planned link is so fast
-/// that it does not pace the blocks.
+/// The session has one member, since a second one makes each block cost six times as much CPU time. With a seed it waits for
+/// each block, and does not train on for hundreds of steps meanwhile.
 fn disk(heights: u64) -> Result<bool, Failure> {
     let internet = Internet::build()?;
     let link = internet.link(Families::V4)?;
     let user = Person::at(&link.end);
-    let (mut member, _) = user.creates_at(
-        "--model gpt:1-1-8-4 --period 2 --batch 1",
-        "--forever --peer-up 100Gbit --peer-down 100Gbit",
-    );
+    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "--forever --seed 1");
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
         while user.height() < height {
