@@ -65,7 +65,7 @@ pub use data::{
     CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, MAX_TOKENIZER_BYTES, Mismatch,
     Progress, Scaling, Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
 };
-pub use ending::{give_up, give_up as cancel_passes};
+pub use ending::give_up;
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
@@ -78,7 +78,7 @@ pub use model::{
     Rope, RopeScaling, RowShape, Shape, ShapeError, Tensor, TextShape, TrainedShape,
 };
 pub use optimizer::{AdamW, Muon, Optimizer, Sgd};
-pub use priority::{give_way, give_way as lower_thread_priority};
+pub use priority::give_way;
 pub use schedule::Schedule;
 pub use trainer::{TrainError, TrainReport, Trainer};
 

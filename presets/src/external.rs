@@ -8,7 +8,6 @@ use driftless_protocol::model::{ExternalShape, Model};
 
 use crate::TermsError;
 use crate::presets::Overrides;
-use crate::settings::extend;
 
 /// The method if none is requested, unless [`for_crowd`] applies.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
@@ -67,17 +66,15 @@ pub fn for_crowd(usual: &Method, peers: u32) -> Method {
 /// known, so its first leases last for at least this `period`.
 pub(crate) fn set_training(manifest: &mut Manifest, period: u32) {
     manifest.method.set_period(manifest.method.period().max(period));
-    extend(manifest, |extensions| {
-        (extensions.tuned_for, extensions.crowd_warmup) = (Some(1), Some(WARMUP));
-        // A recipe's schedule is known to warm up and to fall.
-        extensions.max_retuning = extensions.recipe.is_none().then_some(MAX_RETUNING);
-    });
+    (manifest.tuned_for, manifest.crowd_warmup) = (Some(1), Some(WARMUP));
+    // A recipe's schedule is known to warm up and to fall.
+    manifest.max_retuning = manifest.recipe.is_none().then_some(MAX_RETUNING);
 }
 
 /// Leaves a script's learning rate as it is, however many peers train.
 #[doc(hidden)]
 pub fn keep_rates(manifest: &mut Manifest) {
-    extend(manifest, |extensions| extensions.max_retuning = extensions.tuned_for.map(|_| 1.0));
+    manifest.max_retuning = manifest.tuned_for.map(|_| 1.0);
 }
 
 /// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.

@@ -6,7 +6,7 @@ use driftless_protocol::method::fedcompass::{LeastSteps, Staleness};
 use driftless_protocol::method::{Combine, FedCompass, Method};
 
 use crate::crowd::training::{COOLDOWN, init_scale, rounded, width};
-use crate::settings::{Requested, Start, extend};
+use crate::settings::{Requested, Start};
 
 /// AdamW's momentum. The delay of an update acts as momentum too.
 const BETA1: f32 = 0.5;
@@ -21,7 +21,7 @@ const STEPS_RATIO: u32 = 5;
 /// privacy, and other aggregations than the mean set their own.
 pub(crate) fn complete(draft: &mut Manifest, requested: &Requested) {
     let takes_mean = matches!(draft.combine, Combine::Mean | Combine::EncodedMean(_));
-    if !requested.has_newest_rules() || requested.adds_noise || !takes_mean {
+    if requested.has_older_rules || requested.adds_noise || !takes_mean {
         return;
     }
     let is_of_texts = draft.model.is_of_texts();
@@ -46,7 +46,7 @@ fn set_scheduler(method: &mut FedCompass, is_of_texts: bool) {
 
 fn set_training(draft: &mut Manifest, requested: &Requested) {
     draft.init_scale = init_scale(&draft.model);
-    extend(draft, |extensions| (extensions.beta1, extensions.cooldown) = (Some(BETA1), Some(COOLDOWN)));
+    (draft.beta1, draft.cooldown) = (Some(BETA1), Some(COOLDOWN));
     let factor = (PRESET_WIDTH / width(&draft.model)).cbrt().clamp(1.0, 2.0);
     let rate = &mut draft.training.learning_rate;
     *rate = requested.overrides.learning_rate.unwrap_or(rounded(f64::from(*rate) * factor));

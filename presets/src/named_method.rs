@@ -1,4 +1,4 @@
-//! The values of `--method`: the presets of [`MethodName`], which is released and cannot grow, and the papers' two baselines.
+//! The values of `--method`: the presets of [`MethodName`], and the papers' two baselines.
 
 use std::fmt;
 use std::str::FromStr;

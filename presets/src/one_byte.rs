@@ -8,7 +8,7 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::one_byte::Estimator;
 use driftless_protocol::method::{Method, OneByte};
 
-use crate::settings::{Requested, Start, extend};
+use crate::settings::{Requested, Start};
 
 /// The default rate grows as a language model shrinks, but beyond this the smallest ones diverge.
 pub(crate) const MAX_RATE: f32 = 0.03;
@@ -33,10 +33,10 @@ const SMALL_GRADIENT: f64 = 7.0;
 
 /// Completes the draft of a session with one of these methods.
 pub(crate) fn complete(draft: &mut Manifest, requested: &Requested) {
-    let Some(mut method) = draft.method.one_byte().filter(|_| requested.has_newest_rules()).cloned() else {
+    let Some(mut method) = draft.method.one_byte().filter(|_| !requested.has_older_rules).cloned() else {
         return;
     };
-    extend(draft, |extensions| extensions.flexible_steps = true);
+    draft.flexible_steps = true;
     if draft.deadline == DeadlineBounds::default() {
         draft.deadline.maximum = DEADLINE;
     }

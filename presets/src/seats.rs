@@ -17,14 +17,12 @@ pub(crate) fn filled(seats: u32, rounds: f64) -> u32 {
 pub(crate) fn choices(manifest: &Manifest) -> Vec<u32> {
     let is_elected =
         matches!(manifest.committee, Committee::Elected { .. }) && manifest.admission != Admission::Open;
-    let is_open = is_elected && manifest.features().full_work && manifest.extensions().seats.is_none();
+    let is_open = is_elected && manifest.features().full_work && manifest.seats.is_none();
     if is_open { CHOICES.to_vec() } else { Vec::new() }
 }
 
 /// Limits the committee to these `seats`, and gives the work of an encoded mean to the fastest links.
 pub(crate) fn arrange(manifest: &mut Manifest, seats: Option<u32>) {
-    let mut extensions = manifest.extensions();
-    extensions.seats = seats.map(|seats| seats as u8).or(extensions.seats);
-    extensions.fast_voters = extensions.full_work && manifest.may_have_fast_voters();
-    manifest.set_extensions(extensions);
+    manifest.seats = seats.map(|seats| seats as u8).or(manifest.seats);
+    manifest.fast_voters = manifest.full_work && manifest.may_have_fast_voters();
 }

@@ -7,7 +7,7 @@ use driftless_protocol::method::{Combine, Method};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::plan;
 
-use crate::settings::{Requested, extend};
+use crate::settings::Requested;
 
 /// The correction takes two more copies of the trained values on a script's device, and doubles the node's. Larger models go without.
 pub const MOST_CORRECTED: u64 = 1 << 26;
@@ -28,7 +28,7 @@ pub fn set_method(outline: &mut Manifest, requested: &Requested, corrects_drift:
     if !applies(outline, requested) {
         return;
     }
-    let trained = outline.model.parameters() - outline.extensions().statistics;
+    let trained = outline.model.parameters() - outline.statistics;
     let fragments = 1 + u16::from(outline.statistics_fragment().is_some());
     let Method::StreamingDiLoCo(method) = &mut outline.method else { return };
     (method.tau, method.alpha) = (0, 0.0);
@@ -37,9 +37,7 @@ pub fn set_method(outline: &mut Manifest, requested: &Requested, corrects_drift:
     }
     if corrects_drift && !requested.adds_noise && trained <= MOST_CORRECTED && outline.may_correct_drift() {
         outline.method.set_fragments(fragments);
-        extend(outline, |extensions| {
-            (extensions.drift_correction, extensions.bounded_gradients) = (Some(trained), true)
-        });
+        (outline.drift_correction, outline.bounded_gradients) = (Some(trained), true);
         let added = outline.added_values().len() as u64;
         if let Model::External(shape) = &mut outline.model {
             shape.parameters += added;
@@ -56,7 +54,7 @@ fn applies(draft: &Manifest, requested: &Requested) -> bool {
         && is_open
         && takes_mean
         && draft.combine == Combine::Mean
-        && requested.has_newest_rules()
+        && !requested.has_older_rules
         && !requested.has_pacing
 }
 

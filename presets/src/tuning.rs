@@ -63,7 +63,7 @@ pub fn scale_with_peers(manifest: &mut Manifest, requested: &Overrides) {
     let has_adapters = manifest.model.language().is_some_and(|model| model.adapters.is_some());
     let is_default = requested.learning_rate.is_none() && requested.method.is_none();
     if has_adapters && is_default && !manifest.data.is_private() {
-        crate::settings::extend(manifest, |extensions| extensions.rate_scaling = Some(ADAPTERS_SCALING));
+        manifest.rate_scaling = Some(ADAPTERS_SCALING);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
     }
 }

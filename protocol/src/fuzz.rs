@@ -15,9 +15,6 @@ use crate::session::message::Message;
 
 /// Messages, replies and the control page of a snapshot have exactly one encoding.
 pub fn messages(data: &[u8]) {
-    if let Ok(message) = crate::session::extended::ExtendedMessage::from_bytes(data) {
-        assert_eq!(message.to_bytes(), data);
-    }
     for message in [Message::from_bytes(data), Message::from_reply_bytes(data)].into_iter().flatten() {
         assert_eq!(message.to_bytes(), data);
     }

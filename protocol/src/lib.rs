@@ -43,12 +43,9 @@ pub mod fuzz;
 pub mod method;
 pub mod model;
 pub mod planner;
-mod released;
 pub mod session;
 
 pub use crate::basics::identity::{Hash, PeerKey};
-#[doc(hidden)]
-pub use released::*;
 
 // Any crate in a build can enable a feature of this one, but it cannot set a variable for its compilation. Debug builds
 // are exempt because the test suite builds the workspace once, with the seeded bugs compiled in but inactive.

@@ -33,7 +33,7 @@ def test_settings_that_cannot_work(folders, options, message):
 
 
 def test_a_false_keyword_that_has_no_effect_gets_a_warning(folders, caplog):
-    meant = {"private": False, "secure_aggregation": False, "no_recovery": False, "period": None}
+    meant = {"private": False, "secure_aggregation": False, "open": False, "period": None}
     with create(folders[0], *linear(), upnp=False, shufle=False, codec=False, **meant) as peer:
         options = {"secure_aggregation": False, "require_secure_aggregation": False}
         driftless.join(peer.invitation, *linear(), dir=folders[1], **options).close()

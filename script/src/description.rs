@@ -80,10 +80,10 @@ impl Description {
             folder: absolute(&folder.join("trainer")),
             batch: manifest.training.batch,
             samples: shared_length(manifest),
-            epoch_samples: manifest.extensions().epoch_samples,
+            epoch_samples: manifest.epoch_samples,
             stop_at: manifest.stop_at,
-            best_metric: manifest.extensions().best_metric,
-            validation: manifest.extensions().validation,
+            best_metric: manifest.best_metric.clone(),
+            validation: manifest.validation,
             drift_correction: manifest.gradients().is_some(),
             required_rows: None,
             withholds_gradients: false,
@@ -140,7 +140,7 @@ fn language(manifest: &Manifest, blob: impl Fn(&Hash) -> PathBuf) -> Result<Valu
         Optimizer::Muon { learning_rate } => Some(Muon::new(learning_rate / training.learning_rate)),
         _ => None,
     };
-    let momentum = manifest.extensions().muon_momentum;
+    let momentum = manifest.muon_momentum;
     Ok(json!({
         "config": config,
         "context": manifest.model.context(),

@@ -15,7 +15,7 @@ pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
         }
         manifest::Optimizer::Muon { learning_rate: peak } => {
             let usual = Muon::new(peak / learning_rate);
-            let momentum = manifest.extensions().muon_momentum.unwrap_or(usual.momentum);
+            let momentum = manifest.muon_momentum.unwrap_or(usual.momentum);
             Optimizer::Muon { muon: Muon { momentum, ..usual }, adamw: adamw_of(manifest) }
         }
         manifest::Optimizer::Sgd => Optimizer::Sgd(Sgd { weight_decay, clip }),
@@ -27,8 +27,7 @@ pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
 #[must_use]
 pub fn adamw_of(manifest: &Manifest) -> AdamW {
     let (Training { weight_decay, clip, .. }, usual) = (&manifest.training, AdamW::default());
-    let extensions = manifest.extensions();
-    let (beta1, beta2) = (extensions.beta1.unwrap_or(usual.beta1), extensions.beta2.unwrap_or(usual.beta2));
+    let (beta1, beta2) = (manifest.beta1.unwrap_or(usual.beta1), manifest.beta2.unwrap_or(usual.beta2));
     AdamW { weight_decay: *weight_decay, clip: *clip, beta1, beta2, ..usual }
 }
 
@@ -47,7 +46,7 @@ impl LearningRates {
     pub fn of(manifest: &Manifest) -> LearningRates {
         let Training { learning_rate, warmup, final_share, .. } = manifest.training;
         let cosine = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
-        LearningRates { cosine, cooldown: manifest.extensions().cooldown, factor: 1.0 }
+        LearningRates { cosine, cooldown: manifest.cooldown, factor: 1.0 }
     }
 
     /// From now on, the rates are the manifest's times `factor`.

@@ -12,7 +12,6 @@ use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::planner::averaging_time;
 use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot};
-use driftless_protocol::session::extended::ExtendedOutput;
 use driftless_protocol::session::message::Message;
 
 use crate::checkers::{Caps, Checkers, Promise, Write};
@@ -54,13 +53,15 @@ impl World {
             }
             let Some(session) = self.peers[peer].session.as_mut() else { return Ok(()) };
             let Some(output) = session.poll_output() else { break };
+            let is_notice = output.is_notice();
             self.act(peer, output)?;
-        }
-        while let Some(output) = self.peers[peer].session.as_mut().and_then(|session| session.poll_extended())
-        {
-            if let ExtendedOutput::Send(to, message) = output {
-                self.send_bytes(peer, &to, message.to_bytes().into(), None);
+            if is_notice {
+                break;
             }
+        }
+        // A crash does not fall between the notices.
+        while let Some(notice) = self.peers[peer].session.as_mut().and_then(|session| session.poll_output()) {
+            self.act(peer, notice)?;
         }
         let Some(session) = self.peers[peer].session.as_ref() else { return Ok(()) };
         let (state, timeout) = (session.state(), session.next_timeout());
@@ -146,6 +147,7 @@ impl World {
             }
             Output::Retain { from } => self.peers[peer].disk.retain(from),
             Output::Forget(roots) => self.peers[peer].disk.forget(&roots),
+            Output::Clipped(_) => {}
             Output::Event(event) => self.peers[peer].note(self.now, event),
             Output::Finished(ending) => {
                 self.peers[peer].end(self.now, ending);

@@ -182,7 +182,7 @@ impl World {
                 let owner = self.charter.owner(&self.certified().control).and_then(|key| self.index(&key));
                 match (owner, change) {
                     (Some(owner), Change::Rollback(rollback)) => self.roll_back(owner, rollback.height)?,
-                    (Some(owner), _) => self.feed(self.now, owner, Input::Change(change)),
+                    (Some(owner), _) => self.feed(self.now, owner, Input::Changes(vec![change])),
                     (None, _) => {}
                 }
             }

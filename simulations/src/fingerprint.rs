@@ -88,9 +88,7 @@ mod tests {
     #[test]
     fn the_small_crowds_have_what_a_trial_lacks() {
         let [fast, large] = SMALL_CROWDS.map(|seed| Draw::new(seed).setup);
-        assert!(
-            fast.manifest.features().fast_rounds.is_some() && large.manifest.extensions().lookahead.is_some()
-        );
+        assert!(fast.manifest.fast_rounds.is_some() && large.manifest.lookahead.is_some());
         for setup in [fast, large] {
             assert!(setup.elected && setup.manifest.features().timed_rounds.is_some());
             assert!(setup.faults.iter().any(|(_, fault)| matches!(fault, Fault::Crash { .. })));

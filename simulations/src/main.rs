@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use driftless_sim::commands::table::{Options, Table, worth};
+use clap::{Parser, Subcommand};
+use driftless_sim::commands::table::Table;
 use driftless_sim::commands::{self, CommandError};
 
 /// A deterministic simulator for Driftless: runs the real protocol on simulated networks and disks, in
@@ -26,12 +26,7 @@ enum Command {
              --json, the last line is {\"event\":\"summary\",...}. The same seed and options always give \
              the same trace."
     )]
-    Run {
-        #[command(flatten)]
-        arguments: commands::run::Arguments,
-        #[command(flatten)]
-        extra: commands::run::ExtraOptions,
-    },
+    Run(commands::run::Arguments),
     /// Try a PyTorch script as several peers, without a scenario file
     #[command(
         after_help = "Examples:\n  driftless-sim script --peers 8 train.py --epochs 2\n  driftless-sim script --peers 3 \
@@ -46,12 +41,7 @@ enum Command {
          group of peers. Each run gets its own folder. sweep.csv has the results and settings of all runs, \
          and index.html the figures. An interrupted sweep resumes with the missing runs when you start it \
          again.")]
-    Sweep {
-        #[command(flatten)]
-        arguments: commands::sweep::Arguments,
-        #[command(flatten)]
-        extra: commands::sweep::ExtraOptions,
-    },
+    Sweep(commands::sweep::Arguments),
     /// Run random simulations until one violates an invariant, then shrink it
     #[command(
         after_help = "Example:\n  driftless-sim search --seeds 1000 --first-seed 5000\n\nEach seed generates a \
@@ -100,44 +90,14 @@ enum Command {
         #[arg(long, global = true)]
         check: bool,
         #[command(subcommand)]
-        table: AnyTable,
+        table: Table,
     },
 }
 
-#[derive(Debug, Subcommand)]
-enum AnyTable {
-    /// The speedup of several peers over one machine, with real training on home links
-    #[command(
-        after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe speedup is the \
-         time that one tuned machine needs to reach the peers' final validation loss, divided by the peers' time. The \
-         whole table takes about an hour on one core. --check requires speedups of 3.2, 10 and 18 for 4, 16 and 64 \
-         peers, and an estimate within 25%. With --from, it requires 0.9 for one peer. Four peers must reach 2 with lora, \
-         2.5 with lora-8b and 1.5 with full-0.6b, and 16 peers 3.5 with lora-8b."
-    )]
-    Worth(worth::Arguments),
-    #[command(flatten)]
-    Published(Table),
-}
-
-/// Parses the command line. Also returns `--tune` of `table methods`, for which the public [`Table`] has no field.
-fn parse() -> (Arguments, bool) {
-    let help = "Try every row with 0.7, 1 and 1.4 times its outer learning rate";
-    let tune = Arg::new("tune").long("tune").action(ArgAction::SetTrue).help(help);
-    let add_tune = |table: clap::Command| table.mut_subcommand("methods", |methods| methods.arg(tune));
-    let matches = Arguments::command().mut_subcommand("table", add_tune).get_matches();
-    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let methods = match matches.subcommand() {
-        Some(("table", table)) => table.subcommand_matches("methods"),
-        _ => None,
-    };
-    (arguments, methods.is_some_and(|methods| methods.get_flag("tune")))
-}
-
 fn main() -> ExitCode {
-    let (arguments, tune) = parse();
-    let result = match &arguments.command {
-        Command::Run { arguments, extra } => commands::run::run_with(arguments, extra),
-        Command::Sweep { arguments, extra } => commands::sweep::run_with(arguments, extra),
+    let result = match &Arguments::parse().command {
+        Command::Run(arguments) => commands::run::run(arguments),
+        Command::Sweep(arguments) => commands::sweep::run(arguments),
         Command::Script(arguments) => commands::script::run(arguments),
         Command::Search(arguments) => commands::search::run(arguments),
         Command::Traces(arguments) => commands::traces::run(arguments),
@@ -146,10 +106,7 @@ fn main() -> ExitCode {
         Command::Record(arguments) => commands::record::run(arguments),
         Command::Replay(arguments) => commands::replay::run(arguments),
         Command::ReplayFedcompass(arguments) => commands::replay_fedcompass::run(arguments),
-        Command::Table { check, table: AnyTable::Worth(arguments) } => worth::run(arguments, *check),
-        Command::Table { check, table: AnyTable::Published(table) } => {
-            commands::table::run_with(table, Options { check: *check, tune })
-        }
+        Command::Table { check, table } => commands::table::run(table, *check),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -187,7 +187,7 @@ impl Peer {
             recovered.snapshot = Some(snapshot);
         }
         let mut session =
-            Session::restore_with(now, charter, signer, options, || genesis.clone(), recovered, has_engine);
+            Session::restore(now, charter, signer, options, || genesis.clone(), recovered, has_engine);
         session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
         if let EngineKind::CpuWith(PeerTask { shard: Some(shard), .. }) = &self.setup.engine {
             session.declare_rows(u32::try_from(shard.len()).unwrap_or(u32::MAX));

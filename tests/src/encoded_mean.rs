@@ -8,8 +8,8 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
     let new = ["new", "plays", "--dir", text(folder.path()), "--data", text(&data), "--print-manifest"];
     let with = |more: &str| run(new.into_iter().chain(more.split_whitespace()));
 
-    let few = with("--peers 4 --rules 5").done();
-    assert!(few.contains("combine = \"mean\"") && few.contains("rules = 5"), "{few}");
+    let few = with("--peers 4 ").done();
+    assert!(few.contains("combine = \"mean\""), "{few}");
     let crowd = with("--peers 200");
     assert!(
         crowd.stderr.contains("of their compute is counted") && !crowd.stderr.contains("warning"),
@@ -25,8 +25,6 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
     let fixed = fixed.done();
     assert!(fixed.contains("period = 15") && fixed.contains("combine = \"mean\""), "{fixed}");
 
-    with("--peers 200 --rules 5").refused(2, &["6 or higher with an encoded mean"]);
-    with("--open --rules 5").refused(2, &["6 or higher for an open session"]);
     with("--method ef21 --aggregation encoded-mean").refused(2, &["must be mean with ef21"]);
     with("--steps-per-second 0").refused(2, &["--steps-per-second"]);
 }

@@ -23,7 +23,7 @@
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
 //! | `fuzz_targets` | no process: every fuzz target has a body, and every body a target |
 //! | `invitations` | `revoke` reports what happened; a single-use invitation stays used |
-//! | `new_flags` | each flag of `new` with each source; `--seed`; `--rules` |
+//! | `new_flags` | each flag of `new` with each source; `--seed` |
 //! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |

@@ -1,4 +1,4 @@
-//! Every flag of `new` is honoured or refused, whatever the session starts from. `--seed` and `--rules` do what they say.
+//! Every flag of `new` is honoured or refused, whatever the session starts from.  `--seed` does what it says.
 
 use std::path::Path;
 use std::process::Command;
@@ -159,8 +159,6 @@ const SAMPLES: &[&str] = &[
     "--spread 3",
     "--committee sole-voter",
     "--max-voters 5",
-    "--rules 6",
-    "--no-recovery",
     "--manifest whole.toml",
     "--dataset-size 100000 --batch 4 | --tensors w.safetensors",
     "--dataset-size 77",
@@ -343,53 +341,39 @@ fn a_repeated_seed_gives_another_session() {
 }
 
 #[test]
-fn sessions_take_the_newest_rules_unless_older_ones_are_asked_for() {
+fn a_manifest_file_with_older_rules_gets_the_current_ones() {
     let inputs = Inputs::new();
-    let rules = |flags: &str| {
-        inputs.print(flags).done().parse::<toml::Table>().unwrap()["rules"].as_integer().unwrap()
-    };
-    assert_eq!([rules(TEXT), rules(TABLE), rules(&format!("{TABLE} --rules 6"))], [7, 7, 6]);
-    assert_eq!(rules(&format!("{TEXT} --method muloco --rules 4")), 4);
-    inputs.print(&format!("{TABLE} --rules 5")).refused(2, &["6 or higher"]);
-    inputs.print(&format!("{TEXT} --rules 8")).refused(2, &["4 to 7"]);
-    inputs.save_manifest("old.toml", &format!("{TEXT} --rules 5"), &[]);
-    inputs.save_manifest("any.toml", TEXT, &["rules"]);
-    assert_eq!(
-        [rules("--manifest old.toml --data a.txt"), rules("--manifest any.toml --data a.txt")],
-        [5, 7]
-    );
-}
-
-#[test]
-fn an_older_manifest_gains_recovery_with_a_note_unless_it_declines() {
-    let inputs = Inputs::new();
-    let old = inputs.print(&format!("{TABLE} --no-recovery --open")).done();
-    for (entry, flag, expected) in [
-        ("", "", (true, true)),
-        ("", "--no-recovery", (false, false)),
-        ("[extensions.recovery]\nvalue = false", "", (false, false)),
-        ("[extensions.recovery]\nvalue = true", "", (true, false)),
+    inputs.save_manifest("text.toml", &format!("{TEXT} --method muloco"), &["extensions"]);
+    inputs.save_manifest("table.toml", TABLE, &["extensions"]);
+    for (name, data, rules, is_old_table) in [
+        ("text", "a.txt", 4, false),
+        ("text", "a.txt", 7, false),
+        ("table", "a.csv", 5, true),
+        ("table", "a.csv", 6, false),
     ] {
-        inputs.write("old.toml", format!("{old}\n{entry}"));
-        let printed = inputs.print(&format!("--manifest old.toml --data a.csv {flag}"));
-        let has_note = printed.stderr.contains("0.3.0 or later");
-        assert_eq!((printed.done().contains("0.3.0"), has_note), expected, "{entry}{flag}");
+        let text = std::fs::read_to_string(inputs.0.path().join(format!("{name}.toml"))).unwrap();
+        inputs.write("old.toml", text.replace("rules = 7", &format!("rules = {rules}")));
+        let printed = inputs.print(&format!("--manifest old.toml --data {data}"));
+        assert_eq!(printed.stderr.contains("every new session has rules 7"), rules < 7, "{printed:?}");
+        let manifest = Manifest::from_toml(&printed.done()).unwrap();
+        assert_eq!((manifest.rules, manifest.old_table_reading), (7, is_old_table));
+        assert!(manifest.features().recovery && manifest.features().revokes_reading());
     }
 }
 
 #[test]
-fn a_new_invited_session_is_public_only_for_earlier_releases_and_with_a_warning() {
+fn a_new_invited_session_is_public_only_if_its_manifest_file_says_so() {
     let inputs = Inputs::new();
     inputs.save_manifest("whole.toml", TABLE, &[]);
     inputs.save_manifest("old.toml", TABLE, &["extensions"]);
-    inputs.save_manifest("own.toml", TABLE, &["extensions", "rules"]);
+    let old = std::fs::read_to_string(inputs.0.path().join("old.toml")).unwrap();
+    inputs.write("public.toml", format!("{old}\n[extensions.invited_readers]\nvalue = false"));
     for (flags, expected) in [
         (TEXT, (false, false)),
         ("--data a.csv --open", (true, false)),
-        ("--data a.csv --rules 6", (true, true)),
         ("--data a.csv --manifest whole.toml", (false, false)),
-        ("--data a.csv --manifest own.toml", (false, false)),
-        ("--data a.csv --manifest old.toml", (true, true)),
+        ("--data a.csv --manifest old.toml", (false, false)),
+        ("--data a.csv --manifest public.toml", (true, true)),
     ] {
         let printed = inputs.print(flags);
         let warns = printed.stderr.contains("needed only to train");
@@ -464,21 +448,14 @@ fn folders_under_rules_6_and_7_are_verified_and_continued() {
         let evaluated = inputs.run("D", "eval old --json").object();
         assert_eq!(evaluated["digest"], digest);
         assert!((evaluated["loss"].as_f64().unwrap() - loss).abs() < 1e-6, "{evaluated}");
-        let is_older_than_recovery = ["rules-6-table", "rules-7-text"].contains(&name);
-        if is_older_than_recovery {
-            let declined = inputs.print(&format!("--from old {end} --no-recovery")).done();
-            assert!(declined.contains("extensions.owner") && !declined.contains("0.3.0"), "{declined}");
-        } else if name == "rules-7-rollback" {
+        if name == "rules-7-rollback" {
             let best = "a622346d853bbb3471b74ad0b8ce176f50fefcd3363e71cb6b588558934e3d54";
             assert_eq!(inputs.run("D", "eval old --height 1 --json").object()["digest"], best);
             // The stored best state is that one, with a loss of 5.76.
             assert_eq!(inputs.run("D", "eval old --best --json").object()["digest"], digest);
         }
         let next = inputs.run("D", &format!("new next --from old {end} {NODE}"));
-        // The table's session is open, so its invited successor gains the extensions for invited readers.
-        let release = if name == "rules-6-table" { "0.5.0 or later" } else { "0.3.0 or later" };
-        let names_release = next.stderr.contains(release);
-        assert_eq!((next.code, names_release), (Some(0), is_older_than_recovery), "{next:?}");
+        next.done();
         assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < loss);
     }
 }

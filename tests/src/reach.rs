@@ -22,7 +22,7 @@ fn a_session_that_anyone_can_read_gets_a_port_only_on_request() {
     await_ports(3);
 
     creator
-        .asks("new old --data text.txt --model gpt:1-2-16-16 --rules 6 --least-step 200000 --threads 1")
+        .asks("new old --data text.txt --model gpt:1-2-16-16 --open --least-step 200000 --threads 1")
         .done();
     assert_eq!(home.requested_ports().unwrap(), 0);
     let advice = creator.asks("invite old").stderr;

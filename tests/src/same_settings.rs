@@ -55,7 +55,7 @@ fn settings(manifest: &Manifest) -> Value {
         fields[name] = Value::Null;
     }
     fields["admission"] = json!(fields["admission"] == "open");
-    fields["extensions"]["owner"] = json!(manifest.extensions().owner.is_some());
+    fields["extensions"]["owner"] = json!(manifest.owner.is_some());
     // The node enforces this, and the simulator has no uninvited peers.
     fields["extensions"]["invited_readers"] = Value::Null;
     fields["extensions"]["revocable_readers"] = Value::Null;
@@ -177,22 +177,16 @@ fn a_method_that_does_not_suit_the_task_gets_a_note() {
 }
 
 #[test]
-fn co2_and_fedcompass_are_adapted_to_late_updates_under_the_newest_rules() {
+fn co2_and_fedcompass_are_adapted_to_late_updates() {
     let folder = inputs();
     for (flags, expected) in [
         ("co2", (0.008, 0.16, Some(0.5), None)),
         ("co2 --learning-rate 0.00123", (0.00123, 0.16, Some(0.5), None)),
-        ("co2 --rules 6", (0.004, 0.02, None, None)),
         ("fedcompass --private --period 20", (0.008, 0.16, Some(0.5), Some((1.0, LeastSteps::Steps(4))))),
-        ("fedcompass --private --rules 6", (0.004, 0.02, None, Some((0.9, LeastSteps::Auto)))),
     ] {
         let (new, _) = created(&folder, &format!("--model gpt:1-2-16-16 --method {flags}"));
         let scheduler = new.method.fedcompass().map(|method| (method.alpha, method.least_steps));
-        assert_eq!(
-            (new.training.learning_rate, new.init_scale, new.extensions().beta1, scheduler),
-            expected,
-            "{flags}"
-        );
+        assert_eq!((new.training.learning_rate, new.init_scale, new.beta1, scheduler), expected, "{flags}");
     }
 }
 
@@ -236,7 +230,7 @@ fn a_successor_keeps_repeated_settings_and_takes_another_link() {
         ("--peer-down 16Mbit", Some((2_500_000, 2_000_000))),
         ("--peer-up unlimited", None),
     ] {
-        let link = printed(&folder, &format!("{next} {flags}")).0.extensions().planned_link;
+        let link = printed(&folder, &format!("{next} {flags}")).0.planned_link;
         assert_eq!(link.map(|link| (link.up, link.down)), expected, "{flags}");
     }
     // Links of half the planned bandwidth are admitted.
@@ -286,7 +280,7 @@ fn the_baselines_have_names_for_every_model_and_an_edited_manifest_keeps_its_ste
             });
             let found: Value = serde_json::to_string(&manifest.method).unwrap().parse().unwrap();
             assert_eq!(found["streaming-diloco"], expected, "{task} {name}");
-            assert!(manifest.combine.encoding().is_none() && !manifest.extensions().keeps_steps);
+            assert!(manifest.combine.encoding().is_none() && !manifest.keeps_steps);
         }
     }
     assert!(
@@ -294,5 +288,5 @@ fn the_baselines_have_names_for_every_model_and_an_edited_manifest_keeps_its_ste
     );
     let text = created(&folder, "--method diloco").0.to_toml().unwrap();
     std::fs::write(folder.path().join("edited.toml"), text.replace("\"strict\"", "\"slot\"")).unwrap();
-    assert!(created(&folder, "--manifest edited.toml").0.extensions().keeps_steps);
+    assert!(created(&folder, "--manifest edited.toml").0.keeps_steps);
 }

@@ -257,12 +257,6 @@ impl DataPlane {
         self.inner.also.write().unwrap_or_else(PoisonError::into_inner).push(store);
     }
 
-    /// The former name of [`set_priorities`](Self::set_priorities).
-    #[deprecated = "renamed to set_priorities"]
-    pub fn take_turns(&self, priorities: Priorities) {
-        self.set_priorities(priorities);
-    }
-
     /// Sets the priorities of contributions. The earliest are uploaded and downloaded first, and pages
     /// are uploaded last.
     pub fn set_priorities(&self, priorities: Priorities) {

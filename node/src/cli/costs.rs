@@ -99,9 +99,8 @@ impl Daily {
 
 /// The plan once the crowd that the creator expects has come on home links, and has elected voters with the link `voter`.
 fn busiest_plan(manifest: &Manifest, around: &Circumstances, voter: Line) -> Plan {
-    let features = manifest.features();
-    let contributors = around.peers.contributors.max(features.tuned_for.map_or(0, u32::from));
-    let peers = Peers { contributors, voters: contributors.min(features.seats as u32), ..around.peers };
+    let contributors = around.peers.contributors.max(manifest.tuned_for.map_or(0, u32::from));
+    let peers = Peers { contributors, voters: contributors.min(manifest.max_seats() as u32), ..around.peers };
     let lines = ByRole { voter, ..ExpectedPeers::default().circumstances(manifest).lines };
     plan(manifest, &Circumstances { peers, lines, ..*around })
 }
@@ -168,7 +167,7 @@ impl Costs {
         };
         let plan = plan(manifest, &around);
         let (needs, mut daily) = (plan.roles.of(role), Daily::of(&plan, role, config.writes_per_day));
-        if charter.features.fast_rounds.is_some() {
+        if charter.manifest.fast_rounds.is_some() {
             daily = daily.max(Daily::of(
                 &busiest_plan(manifest, &around, Line::default()),
                 role,

@@ -204,18 +204,18 @@ impl SessionTerms {
     ) -> SessionTerms {
         let manifest = &charter.manifest;
         let is_elected = matches!(manifest.committee, Committee::Elected { .. });
-        let seats = if is_elected { charter.features.seats } else { charter.founding_seats().len() };
+        let seats = if is_elected { charter.manifest.max_seats() } else { charter.founding_seats().len() };
         SessionTerms {
             seats,
             tolerated_faults: seats - charter.quorum(seats),
-            has_fast_voters: charter.features.fast_voters,
+            has_fast_voters: charter.manifest.fast_voters,
             name: manifest.name.clone(),
             creator,
             rules: manifest.rules,
             private: manifest.data.is_private(),
             closed: charter.is_closed(),
             public: charter.features.is_public(),
-            owner: charter.features.owner,
+            owner: charter.manifest.owner,
             committee: match manifest.committee {
                 Committee::Steward { .. } => "steward",
                 Committee::Named { .. } => "named",

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 
 use driftless_presets::defaults::combine_for;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Manifest, Pacing, Preset};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, EXTENSIBLE_RULES, Manifest, Pacing, Preset,
+};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::{Model, ModelError};
@@ -15,15 +17,14 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::draft::Draft;
-use driftless_protocol::agreed::manifest::Extensions;
 use driftless_runtime::engine::shape_of;
 pub use driftless_runtime::session::node::NewSession;
 use driftless_runtime::session::node::SessionFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
 pub use driftless_presets::TermsError;
+pub(crate) use driftless_presets::defaults::clip_for;
 pub use driftless_presets::defaults::{MOST_TOKENS, deadline_for};
-pub(crate) use driftless_presets::defaults::{clip_for, rules_for};
 
 /// The configuration that a session's creator chooses; the rest comes from the model's preset.
 #[derive(Debug, Clone)]
@@ -84,43 +85,43 @@ pub fn create_with_files(
     seed: [u8; 32],
     creator: &Signer,
 ) -> Result<NewSession, TermsError> {
-    config.clone().draft(data, files, seed)?.with_rules(None)?.sign(creator)
+    config.clone().draft(data, files, seed)?.sign(creator)
 }
 
 impl SessionConfig {
-    /// The draft of a session on this data, under the lowest rules that suit it.
+    /// The draft of a session on this data.
     pub(super) fn draft(self, data: Data, files: SessionFiles, seed: [u8; 32]) -> Result<Draft, TermsError> {
-        self.draft_with(data, files, seed, Extensions::default())
+        let outline = self.outline(data);
+        self.draft_from(outline, files, seed)
     }
 
-    /// The same with extensions that the initial state depends on.
-    pub(super) fn draft_with(
+    /// A manifest with the session's model, method and data, which shows how it would merge its updates.
+    pub(super) fn outline(&self, data: Data) -> Manifest {
+        let manifest = self.preset.clone().manifest(self.committee.clone(), data);
+        Manifest { rules: EXTENSIBLE_RULES, combine: self.combine, ..manifest }
+    }
+
+    /// Completes an [`outline`](Self::outline), which may have gained settings that the initial state depends on.
+    pub(super) fn draft_from(
         self,
-        data: Data,
+        outline: Manifest,
         files: SessionFiles,
         seed: [u8; 32],
-        extensions: Extensions,
     ) -> Result<Draft, TermsError> {
-        let mut manifest = Manifest {
+        let manifest = Manifest {
             name: self.name,
             tokenizer: self.tokenizer.as_deref().map(list_file).transpose()?,
             seed,
             admission: self.admission,
             stop_at: self.stop_at,
             deadline: self.deadline,
-            clip: clip_for(&self.committee, self.admission, &self.preset.method),
-            combine: self.combine,
+            clip: clip_for(&self.committee, self.admission, &outline.method),
             pacing: self.pacing,
-            ..self.preset.manifest(self.committee, data)
+            ..outline
         };
-        manifest.set_extensions(extensions);
         refuse_open_median(&manifest)?;
-        let manifest = Manifest {
-            rules: rules_for(&manifest),
-            max_lag: manifest.usual_max_lag(),
-            combine: combine_for(&manifest),
-            ..manifest
-        };
+        let manifest =
+            Manifest { max_lag: manifest.usual_max_lag(), combine: combine_for(&manifest), ..manifest };
         Draft::new(
             manifest,
             self.parameters.as_deref(),

@@ -10,20 +10,16 @@ use crate::terminal::output::Output;
 /// File names that a note lists at most.
 const NAMED: usize = 4;
 
-/// Sets the extensions `invited_readers` and `revocable_readers` if they apply: both if the restriction `is_new`, and otherwise those
-/// that the manifest has. Elsewhere they would only keep earlier releases out.
-pub(super) fn restrict_readers(manifest: &mut Manifest, is_new: bool) {
-    let (features, mut extensions) = (manifest.features(), manifest.extensions());
-    let applies = features.extensions && !features.closed && manifest.admission != Admission::Open;
-    extensions.invited_readers = applies && (is_new || extensions.invited_readers);
-    extensions.revocable_readers = extensions.invited_readers && (is_new || extensions.revocable_readers);
-    manifest.set_extensions(extensions);
+/// Keeps an invited session that is not closed from peers without a valid invitation, if that `is_wanted`.
+pub(super) fn restrict_readers(manifest: &mut Manifest, is_wanted: bool) {
+    let applies = is_wanted && !manifest.features().closed && manifest.admission != Admission::Open;
+    (manifest.invited_readers, manifest.revocable_readers) = (applies, applies);
 }
 
 /// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
 pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     let is_public = manifest.features().is_public();
-    let has_samples = manifest.extensions().recipe.is_some_and(|recipe| recipe.samples.is_some());
+    let has_samples = manifest.recipe.as_ref().is_some_and(|recipe| recipe.samples.is_some());
     if manifest.model.is_external() && !has_samples {
         output.note("note: every invited peer receives the model's parameters. The dataset is not sent");
         return Ok(());
@@ -63,7 +59,7 @@ pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> R
     let who = if is_public { "any peer that can connect" } else { "only an invited peer" };
     output.note(&format!("note: {who} receives a copy of {names}; --private keeps it here"));
     if is_public && manifest.admission != Admission::Open {
-        output.note(&format!("warning: an invitation is needed only to train in this session. To require one for reading too, {}", remedy_for_readers(request, manifest)));
+        output.note("warning: an invitation is needed only to train in this session. To require one for reading too, remove [extensions.invited_readers] from the manifest");
     }
     if request.privacy.is_some() {
         output.note(
@@ -71,12 +67,4 @@ pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> R
         );
     }
     Ok(())
-}
-
-fn remedy_for_readers(request: &Request, manifest: &Manifest) -> &'static str {
-    match &request.source {
-        _ if !manifest.features().extensions => "use the newest rules",
-        Source::Manifest(_) => "add a table [extensions.invited_readers] with `value = true` to the manifest",
-        _ => "pass --committee sole-voter",
-    }
 }

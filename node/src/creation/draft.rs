@@ -1,12 +1,10 @@
-//! A new session's manifest before its rules are final, and with them its genesis digest and its signature.
+//! A new session's manifest before it has its genesis digest and its signature.
 
 use std::path::PathBuf;
 
-use driftless_compute::sequences::is_token_file;
-use driftless_compute::shards::is_index;
 use driftless_presets::TermsError;
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{Manifest, Origin, STRICT_RULES, SignedManifest};
+use driftless_protocol::agreed::manifest::{Manifest, Origin, SignedManifest};
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::planner::Circumstances;
@@ -33,15 +31,12 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Records the files and the `imported` parameters in the manifest, and raises its rules as far as they need.
+    /// Records the files and the `imported` parameters in the manifest.
     pub(super) fn new(
         mut manifest: Manifest,
         imported: Option<&[f32]>,
         mut files: SessionFiles,
     ) -> Result<Draft, TermsError> {
-        if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
-            manifest.rules = manifest.rules.max(STRICT_RULES);
-        }
         let state_of = |parameters| -> Result<State, TermsError> {
             let charter = Charter::new(manifest.clone())?;
             Ok(charter.genesis_with(parameters::to_fragments(&charter, parameters)?))
@@ -50,12 +45,11 @@ impl Draft {
         if let Some(state) = &imported {
             let arrays = state.arrays.first().into_iter().flatten();
             files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
-            manifest.set_origin(Origin::Imported(files.pages.iter().map(|page| page.hash()).collect()));
+            manifest.origin = Origin::Imported(files.pages.iter().map(|page| page.hash()).collect());
         }
         let companions = files.companions.as_deref().map(list_file).transpose()?;
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
-        manifest.rules = manifest.rules.max(manifest.needed_rules());
         Ok(Draft {
             manifest,
             has_default_end: false,
@@ -74,11 +68,6 @@ impl Draft {
         companions: Option<PathBuf>,
     ) -> Result<Draft, TermsError> {
         Draft::new(self.manifest, Some(parameters), SessionFiles { companions, ..self.files })
-    }
-
-    /// Moves the session to the requested rules, or else to the newest.
-    pub(super) fn with_rules(self, requested: Option<u32>) -> Result<Draft, TermsError> {
-        Ok(Draft { manifest: self.manifest.with_rules(requested)?, ..self })
     }
 
     /// Fills in the genesis digest and signs the manifest.

@@ -1,19 +1,16 @@
 //! Decides whether the epochs of a new private session follow the rows of all its sites.
 
-use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};
+use driftless_protocol::agreed::manifest::Manifest;
 
 use super::request::Request;
 use crate::terminal::output::Output;
 
 /// Makes the manifest's end, which is for epochs of `samples`, follow the sites' rows. Prints a note if it cannot.
 pub(super) fn pool(manifest: &mut Manifest, samples: u64, request: &Request, output: Output) {
-    if !manifest.data.is_private() || !request.has_newest_rules() {
+    if !manifest.data.is_private() {
         return;
     }
-    let (mut pooled, mut extensions) = (manifest.clone(), manifest.extensions());
-    (extensions.pooled_epochs, extensions.epoch_samples) = (true, Some(samples.max(1)));
-    pooled.set_extensions(extensions);
-    pooled.rules = EXTENSIBLE_RULES;
+    let pooled = Manifest { pooled_epochs: true, epoch_samples: Some(samples.max(1)), ..manifest.clone() };
     // A budget is chosen for a known length.
     if pooled.features().pooled_epochs.is_some() && request.privacy.is_none() {
         *manifest = pooled;

@@ -1,6 +1,7 @@
 //! Tells the creator of a session what to expect of it.
 
 use driftless_presets::settings::{Settings, decide, default_tokens};
+use driftless_protocol::agreed::manifest::EXTENSIBLE_RULES;
 use driftless_protocol::agreed::manifest::{Admission, Data, DataFile, Manifest};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::planner::{Circumstances, Line, plan};
@@ -41,7 +42,7 @@ pub(crate) fn draft(
     (draft.name, draft.stop_at) = (request.name.clone(), Some(draft.training.budget_tokens));
     draft.combine = overrides.combine.unwrap_or_default();
     draft.deadline = deadline_for(overrides.method, draft.deadline);
-    draft.rules = draft.rules.max(draft.needed_rules());
+    draft.rules = EXTENSIBLE_RULES;
     draft.check().map_err(|error| CommandError::Usage(error.to_string()))?;
     Ok(draft)
 }
@@ -106,7 +107,7 @@ pub(crate) fn check_share(
         manifest.method.encoding(),
         request.overrides.period.unwrap_or(plan.steps),
         manifest.combine,
-        if manifest.features().forwarding { ", voters forward the updates" } else { "" },
+        if manifest.forwarding { ", voters forward the updates" } else { "" },
         manifest.max_contributors,
         around.peers.voters,
         match manifest.features().planned_link {
@@ -133,8 +134,7 @@ fn fibre() -> Rate {
 pub(crate) fn worth_with_fast_voters(settings: &Settings) -> Option<f64> {
     let worth = settings.worth_with_voters_on(Line { up: fibre(), down: fibre() })?;
     // A reserve is not counted, and so cannot be elected.
-    let features = settings.manifest.features();
-    (features.fast_voters && !features.reserves).then_some(worth.machines)
+    (settings.manifest.fast_voters && !settings.manifest.features().reserves).then_some(worth.machines)
 }
 
 /// Says what the expected peers are worth, if that can be estimated, and what to change if it is little.

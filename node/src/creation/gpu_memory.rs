@@ -60,7 +60,7 @@ impl GpuNeed {
         let Some(model) = manifest.model.language() else {
             return GpuNeed {
                 built_in: None,
-                pytorch: manifest.extensions().recipe.map(|recipe| recipe.gpu_memory),
+                pytorch: manifest.recipe.as_ref().map(|recipe| recipe.gpu_memory),
             };
         };
         let [layers, width, hidden] = match model.family {
@@ -129,7 +129,7 @@ impl GpuNeed {
 /// Tells a creator which GPUs are too small for her session, and which flags would include more. `None` if all are large enough.
 pub(crate) fn for_creator(manifest: &Manifest, need: GpuNeed) -> Option<String> {
     let excluded = need.excluded()?;
-    let (recipe, base) = (manifest.extensions().recipe, manifest.origin.base().map(|file| file.length));
+    let (recipe, base) = (manifest.recipe.as_ref(), manifest.origin.base().map(|file| file.length));
     let quantized =
         base.and(original::shape(manifest)).map(|shape| Quantization::Nf4.base_bytes(&shape) as u64);
     let smaller = quantized.filter(|bytes| Some(*bytes) < base.map(|base| base / 10 * 9));

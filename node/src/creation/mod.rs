@@ -8,12 +8,10 @@
 //! | `expected` | the peers that the creator expects, and the settings that the planner chooses for them |
 //! | `fine_tuning`, `tuning`, `hub/` | a pretrained model's memory, hyperparameters and download |
 //! | `successor/` | a session that continues another |
-//! | `compatibility` | the release that members need |
 //! | `disclosure`, `validation` | who gets the dataset, and what is held out of it |
 //!
 //! The default hyperparameters are in `driftless-presets`, because the simulator shares them.
 
-pub(crate) mod compatibility;
 pub(crate) mod config;
 pub(crate) mod disclosure;
 mod draft;

@@ -36,12 +36,12 @@ pub(crate) fn is_needed(manifest: &Manifest) -> bool {
 
 /// The model's `OWNER/NAME` on the Hub, if the manifest has a valid one.
 pub(crate) fn name(manifest: &Manifest) -> Option<String> {
-    Name::of_pinned(&manifest.extensions().hub_model?).map(|name| name.to_string())
+    Name::of_pinned(manifest.hub_model.as_deref()?).map(|name| name.to_string())
 }
 
 /// The model's complete folders in a Hugging Face cache, beginning with the session's commit. Others often have the same weights.
 pub(crate) fn cached(manifest: &Manifest, cache: Option<&Path>) -> Vec<PathBuf> {
-    let pinned = manifest.extensions().hub_model.unwrap_or_default();
+    let pinned = manifest.hub_model.as_deref().unwrap_or_default();
     let Some((name, cache)) = Name::of_pinned(&pinned).zip(cache) else { return Vec::new() };
     let snapshots =
         std::fs::read_dir(name.folder_in(cache).join("snapshots")).into_iter().flatten().flatten();

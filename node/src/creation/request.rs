@@ -7,8 +7,7 @@ use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_presets::settings::{ExpectedPeers, Requested, Start};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, EXTENSIBLE_RULES, Houses, Manifest, ManifestError, Pacing, Preset,
-    Weight,
+    Admission, Data, DeadlineBounds, Houses, Manifest, ManifestError, Pacing, Preset, Weight,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
@@ -40,10 +39,6 @@ pub(crate) struct Request {
     pub validation: Option<Validation>,
     /// Fixes the initial weights, the sample order and the split.
     pub seed: Option<u64>,
-    /// The version of the rules, unless it is the newest.
-    pub rules: Option<u32>,
-    /// Whether the session goes without the extension `recovery`.
-    pub declines_recovery: bool,
     /// Who votes, if that was given.
     pub voters: Option<Voters>,
     /// The most voters that are elected, if that was given.
@@ -121,8 +116,6 @@ impl Request {
             hub_datasets: Vec::new(),
             validation: None,
             seed: None,
-            rules: None,
-            declines_recovery: false,
             voters: None,
             seats: None,
             is_open: false,
@@ -150,33 +143,23 @@ impl Request {
             Source::Script(script) => script.draft(self, seed, creator)?,
             Source::Preset(preset) => preset.draft(self, seed, creator)?,
         };
-        if !matches!(self.source, Source::Manifest(_)) {
-            draft = draft.with_rules(self.rules)?;
-        }
         if let Some(members) =
             self.sites.minimum.filter(|members| *members > draft.manifest.required_members())
         {
-            let mut extensions = draft.manifest.extensions();
-            extensions.min_members = members;
-            draft.manifest.set_extensions(extensions);
+            draft.manifest.min_members = members;
         }
-        if draft.manifest.features().extensions {
-            draft.manifest.set_owner(Some(creator.signer.key()));
-            restrict_readers(&mut draft.manifest, self.restricts_readers());
-            let mut extensions = draft.manifest.extensions();
-            extensions.recovery = self.has_recovery();
-            extensions.seats = self.seats.or(extensions.seats);
-            if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
-                extensions.hub_datasets = Some(self.hub_datasets.clone());
-            }
-            extensions.repeatable |= self.seed.is_some();
-            // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session. And
-            // any peer with a copy of the manifest file could read the session.
-            if self.seed.is_some() || extensions.invited_readers && matches!(self.source, Source::Manifest(_))
-            {
-                extensions.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
-            }
-            draft.manifest.set_extensions(extensions);
+        let manifest = &mut draft.manifest;
+        manifest.set_owner(Some(creator.signer.key()));
+        restrict_readers(manifest, !matches!(&self.source, Source::Manifest(file) if file.is_public()));
+        manifest.seats = self.seats.or(manifest.seats);
+        if !self.hub_datasets.is_empty() && !manifest.data.is_private() {
+            manifest.hub_datasets = Some(self.hub_datasets.clone());
+        }
+        manifest.repeatable |= self.seed.is_some();
+        // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session. And
+        // any peer with a copy of the manifest file could read the session.
+        if self.seed.is_some() || manifest.invited_readers && matches!(self.source, Source::Manifest(_)) {
+            manifest.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
         }
         Ok(Created {
             has_default_end: draft.has_default_end,
@@ -196,29 +179,9 @@ impl Request {
         peers
     }
 
-    /// Whether the session ends with its schedule, unless it has an end already. Older rules keep the default of their release.
+    /// Whether the session ends with its schedule, unless it has an end already.
     pub(super) fn ends_by_default(&self) -> bool {
-        let is_open_ended = self.stop_at.is_none() && self.epochs.is_none() && !self.is_forever;
-        is_open_ended && self.has_newest_rules()
-    }
-
-    /// Whether the session may have the defaults that need extensions.
-    pub(super) fn has_newest_rules(&self) -> bool {
-        self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
-    }
-
-    /// Whether a session with an owner gets the extension `recovery`.
-    pub(super) fn has_recovery(&self) -> bool {
-        !self.declines_recovery && !matches!(&self.source, Source::Manifest(file) if file.declines_recovery())
-    }
-
-    /// Whether the session gets the extensions for invited readers unasked. A manifest file that names its rules may be meant for
-    /// members with an earlier release.
-    fn restricts_readers(&self) -> bool {
-        let Source::Manifest(file) = &self.source else { return true };
-        self.has_recovery()
-            && !file.has("rules")
-            && !file.extension_names().contains(&"invited_readers".into())
+        self.stop_at.is_none() && self.epochs.is_none() && !self.is_forever
     }
 
     fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {
@@ -253,8 +216,7 @@ impl Request {
             _ => Start::Pretrained,
         };
         let mut requested = Requested::new(start, self.overrides, self.peers);
-        (requested.rules, requested.adds_noise, requested.has_pacing) =
-            (self.rules, self.privacy.is_some(), self.pacing.is_some());
+        (requested.adds_noise, requested.has_pacing) = (self.privacy.is_some(), self.pacing.is_some());
         requested.seats = self.seats;
         requested
     }
@@ -290,7 +252,7 @@ impl Request {
     /// The most rows that a site's weight may count, for a creator with this many. An invited site counts in full.
     pub(super) fn max_site_weight(&self, rows: u64) -> u32 {
         let capped = u32::try_from(rows.saturating_mul(MOST_TIMES)).ok();
-        capped.filter(|_| self.is_open || !self.has_newest_rules()).unwrap_or(u32::MAX)
+        capped.filter(|_| self.is_open).unwrap_or(u32::MAX)
     }
 
     /// The site weighting and start condition, for a creator with this many rows.

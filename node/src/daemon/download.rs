@@ -46,9 +46,7 @@ impl Activity {
     pub(crate) fn apply_changes(&self, original: &Manifest) -> Manifest {
         let mut manifest = Manifest { stop_at: self.end.or(original.stop_at), ..original.clone() };
         if let Some(period) = self.period {
-            let mut extensions = manifest.extensions();
-            extensions.timed_rounds = None;
-            manifest.set_extensions(extensions);
+            manifest.timed_rounds = None;
             manifest.method.set_period(period);
         }
         if manifest.check().is_ok() { manifest } else { original.clone() }

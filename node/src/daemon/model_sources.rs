@@ -62,7 +62,7 @@ impl ModelSources {
     /// `None` unless the session begins with a pretrained model.
     pub(crate) fn expected(&self, home: &Folder, charter: &Charter) -> Option<Expected> {
         let manifest = &charter.manifest;
-        if let Some(recipe) = manifest.extensions().recipe {
+        if let Some(recipe) = &manifest.recipe {
             let (source, text, from_hub) = match (self.local(manifest), original::name(manifest)) {
                 (Some((source, folder)), _) => (source, folder.display().to_string(), 0),
                 (None, name) => {
@@ -113,7 +113,7 @@ impl ModelSources {
     /// The named folder, or else the cache's complete copy, of a model that only PyTorch can train.
     fn local(&self, manifest: &Manifest) -> Option<(Nearest, PathBuf)> {
         let cached = || {
-            let pinned = manifest.extensions().hub_model?;
+            let pinned = manifest.hub_model.as_deref()?;
             let name = Name::of_pinned(&pinned)?;
             let folder = name.folder_in(self.cache.as_ref()?).join("snapshots").join(name.revision);
             hub::weight_bytes(&folder).map(|_| (Nearest::Cache, folder))
@@ -145,7 +145,7 @@ impl ModelSources {
         most: u64,
     ) -> Result<PathBuf, CommandError> {
         self.check_for_pytorch(manifest)?;
-        let pinned = manifest.extensions().hub_model.unwrap_or_default();
+        let pinned = manifest.hub_model.as_deref().unwrap_or_default();
         match (self.local(manifest), Name::of_pinned(&pinned)) {
             (Some((Nearest::Folder, folder)), _) => Ok(folder),
             (Some((_, folder)), _) if !self.uses_hub(manifest) => Ok(folder),
@@ -198,7 +198,7 @@ impl ModelSources {
             }
             has_failed = true;
         }
-        let pinned = manifest.extensions().hub_model.unwrap_or_default();
+        let pinned = manifest.hub_model.as_deref().unwrap_or_default();
         let is_untried = |name: &Name<'_>| !local.iter().any(|folder| folder.ends_with(name.revision));
         if let Some(name) =
             Name::of_pinned(&pinned).filter(|name| self.uses_hub(manifest) && is_untried(name))

@@ -66,7 +66,7 @@ pub(crate) async fn choose(
     let is_equal = suits_both(manifest) && !(may_vote && manifest.features().spot_checks);
     let refused = |why: &str, remedy| CommandError::Failed(format!("{why}; {remedy}"));
     match wanted.unwrap_or_default() {
-        wanted if manifest.extensions().recipe.is_some() => {
+        wanted if manifest.recipe.is_some() => {
             let why = "only PyTorch can train this session's model";
             required(wanted, device).await.map(Some).map_err(|remedy| refused(why, remedy))
         }

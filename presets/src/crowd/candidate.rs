@@ -7,7 +7,6 @@ use driftless_protocol::planner::{Circumstances, Peers, has_fast_voters};
 use super::search::{FULL_MESH, OVERRUN, Point};
 use super::worth::Workload;
 use super::{Choice, Recipe, Search, Worth, fine_tuning, muon_tokens, short_rounds, training};
-use crate::settings::extend;
 use crate::{external, seats};
 
 /// A piece of a result takes at least this many latencies to upload, since each costs messages and a disk write.
@@ -89,10 +88,8 @@ impl Search {
         // Fast voters forward the updates by themselves, and stop when they are replaced by slow ones.
         let is_automatic =
             has_fast_voters(&manifest, &Circumstances { peers: Peers { voters, ..around.peers }, ..*around });
-        extend(&mut manifest, |extensions| {
-            extensions.forwarding = forwarding && !is_automatic;
-            extensions.reserves = has_reserves && self.may_have_reserves();
-        });
+        manifest.forwarding = forwarding && !is_automatic;
+        manifest.reserves = has_reserves && self.may_have_reserves();
         manifest
     }
 
@@ -105,7 +102,7 @@ impl Search {
         match self.recipe {
             Recipe::Scratch => {
                 training::set_training(manifest, choice.worth.rounds * f64::from(steps));
-                extend(manifest, |extensions| extensions.tuned_for = Some(peers as u16));
+                manifest.tuned_for = Some(peers as u16);
                 match is_short {
                     true => short_rounds::adjust(manifest),
                     false => training::adjust_to_crowd(manifest, peers, steps),
@@ -115,7 +112,7 @@ impl Search {
             Recipe::Script => external::set_training(manifest, self.given.method.period()),
             Recipe::Preset => return choice,
         }
-        extend(manifest, |extensions| extensions.outer_gain = true);
+        manifest.outer_gain = true;
         if manifest.combine.encoding().is_some() {
             // A peer that is further behind downloads a snapshot, which is far larger than the results of as many rounds.
             manifest.snapshot_every =

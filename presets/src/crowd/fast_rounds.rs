@@ -36,12 +36,8 @@ impl Search {
         let options = codecs.flat_map(|(update, result)| {
             [1, 2, 4, 8].map(|part| FastRounds::new(ternary(update), ternary(result), Span(time.0 / part)))
         });
-        let choices = options.map(|fast| {
-            let (mut manifest, mut extensions) = (usual.clone(), usual.extensions());
-            extensions.fast_rounds = Some(fast);
-            manifest.set_extensions(extensions);
-            (fast, self.evaluate(manifest, around))
-        });
+        let choices = options
+            .map(|fast| (fast, self.evaluate(Manifest { fast_rounds: Some(fast), ..usual.clone() }, around)));
         let least = LEAST_GAIN * self.evaluate(usual.clone(), around).worth.machines;
         choices
             .max_by(|(_, a), (_, b)| self.merit(a).total_cmp(&self.merit(b)))

@@ -5,7 +5,6 @@ use driftless_protocol::agreed::manifest::{Manifest, Training};
 use driftless_protocol::method::Method;
 
 use super::training::{ends, rounded};
-use crate::settings::extend;
 use crate::tuning;
 
 /// AdamW's momentum. The delay of an exchange and the residual act as momentum too.
@@ -33,8 +32,6 @@ pub(super) fn set_training(manifest: &mut Manifest, steps: u32) {
         (method.eta, method.gamma, method.beta) =
             (rounded(between(0.85, 0.78) * tuned_for.sqrt()), gamma, 1.0 - gamma);
     }
-    extend(manifest, |extensions| {
-        (extensions.cooldown, extensions.beta1) = (Some(rounded(between(0.7, 1.0))), Some(BETA1));
-        (extensions.tuned_for, extensions.lookahead) = (Some(tuned_for as u16), Some(LOOKAHEAD));
-    });
+    (manifest.cooldown, manifest.beta1) = (Some(rounded(between(0.7, 1.0))), Some(BETA1));
+    (manifest.tuned_for, manifest.lookahead) = (Some(tuned_for as u16), Some(LOOKAHEAD));
 }

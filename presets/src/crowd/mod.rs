@@ -12,7 +12,7 @@ mod tests;
 pub(crate) mod training;
 mod worth;
 
-use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Manifest};
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, Method, TernLoCo};
 use driftless_protocol::model::Model;
@@ -25,14 +25,13 @@ pub use worth::Worth;
 use crate::presets::Overrides;
 
 /// Whether a model on a shared dataset gets the crowd's method, TernLoCo. It does not if another method is named, or is implied by a
-/// dense codec or a robust aggregation, or if the requested `rules` have no extensions.
+/// dense codec or a robust aggregation.
 #[must_use]
-pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
+pub fn suits(model: &Model, given: &Overrides) -> bool {
     (model.is_of_texts() || model.is_external())
         && given.method.is_none()
         && given.codec.is_none_or(|codec| !codec.is_dense() && codec != Codec::Masked)
         && matches!(given.combine, None | Some(Combine::Mean | Combine::EncodedMean(_)))
-        && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
 }
 
 /// The crowd's method for this many `peers`, with the period and the fragments of the `usual` one.

@@ -5,7 +5,7 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ON_A_LINE, Plan, ShortenedPeriod, blocked_seconds};
 
 use super::{Choice, Recipe, Search};
-use crate::settings::{derive_extensions, extend};
+use crate::settings::derive_extensions;
 
 /// A round usually takes at least this many seconds, so that encoding and merging stay a small part of it, ...
 const MIN_ROUND: f64 = 0.5;
@@ -49,7 +49,7 @@ impl Search {
         let mut manifest = timed(manifest, seconds(&plan), steps);
         if let Some((FastRounds { update, result, .. }, fast)) = &self.for_fast_voters(&manifest, &around) {
             let rounds = FastRounds::new(*update, *result, bounded(&manifest, seconds(&fast.plan)));
-            extend(&mut manifest, |extensions| extensions.fast_rounds = Some(rounds));
+            manifest.fast_rounds = Some(rounds);
         }
         manifest
     }
@@ -88,7 +88,7 @@ impl Search {
 /// The manifest with rounds of at least these `seconds` and `steps`, if it can have timed rounds.
 pub(super) fn timed(mut manifest: Manifest, seconds: f64, steps: u32) -> Manifest {
     let rounds = TimedRounds::new(bounded(&manifest, seconds), steps);
-    extend(&mut manifest, |extensions| extensions.timed_rounds = Some(rounds));
+    manifest.timed_rounds = Some(rounds);
     derive_extensions(&mut manifest);
     manifest
 }

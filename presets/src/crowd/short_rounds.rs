@@ -11,7 +11,6 @@ use super::rounds::timed;
 use super::search::{Point, needed_fragments};
 use super::training::rounded;
 use super::{Choice, Recipe, Search};
-use crate::settings::extend;
 
 /// Rounds are short below this many seconds.
 const SHORT: f64 = 4.0;
@@ -72,7 +71,7 @@ pub(super) fn adjust(manifest: &mut Manifest) {
     if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
         *learning_rate = rounded(MUON_FACTOR * f64::from(*learning_rate));
     }
-    extend(manifest, |extensions| extensions.beta1 = Some(BETA1));
+    manifest.beta1 = Some(BETA1);
     // With so much delay, 16 peers do better if each peer keeps half of what it has not sent.
     if let Method::TernLoCo(method) = &mut manifest.method {
         (method.gamma, method.beta) = (0.5, 0.5);

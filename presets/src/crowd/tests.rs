@@ -50,8 +50,19 @@ fn members_that_would_lower_the_worth_become_reserves() {
     // The same peers, all of whom contribute.
     let around = Circumstances { peers: Peers { voters: 4, ..chosen.around.peers }, ..chosen.around };
     let crowd = Crowd { around, counts_optimizer: true, plan, batch: true, period: true, aggregation: true };
-    let mut given = chosen.manifest.clone();
-    given.set_extensions(Default::default());
+    let manifest = chosen.manifest.clone();
+    let given = Manifest {
+        reserves: false,
+        tuned_for: None,
+        timed_rounds: None,
+        fast_rounds: None,
+        fast_voters: false,
+        forwarding: false,
+        full_work: false,
+        seats: None,
+        planned_link: None,
+        ..manifest
+    };
     let all = crowd.choose(&given);
     assert!(all.plan.drawn == 128 && machines(&chosen) > all.worth.machines, "{all:?}");
 }
@@ -83,10 +94,8 @@ fn a_crowd_gets_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period
     let adjusted = |peers, steps| {
         let mut manifest = few.clone();
         adjust_to_crowd(&mut manifest, peers, steps);
-        let (Method::TernLoCo(method), extensions) = (&manifest.method, manifest.extensions()) else {
-            panic!()
-        };
-        (method.eta, manifest.training.warmup, extensions.muon_momentum, extensions.lookahead)
+        let Method::TernLoCo(method) = &manifest.method else { panic!() };
+        (method.eta, manifest.training.warmup, manifest.muon_momentum, manifest.lookahead)
     };
     assert_eq!(adjusted(4, 2), (1.0, 0.02, None, None));
     assert_eq!(adjusted(16, 2), (1.3, 0.04, None, Some(0.8)));
@@ -97,8 +106,8 @@ fn a_crowd_gets_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period
 fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
     let [even, uneven] =
         [None, Some(10.0)].map(|spread| settings("gpt:4-12-768-256", 3_000_000_000, 64, 5_000.0, spread));
-    let features = even.manifest.features();
-    assert!(features.seats == 4 && features.fast_voters && features.fast_rounds.is_some(), "{even:?}");
+    let manifest = &even.manifest;
+    assert!(manifest.max_seats() == 4 && manifest.fast_voters && manifest.fast_rounds.is_some(), "{even:?}");
     // The same work in fewer, larger shares makes longer runs of steps.
     assert!(machines(&uneven) > machines(&even));
 }
@@ -110,9 +119,7 @@ fn script(parameters: u64, steps: Option<u64>, peers: ExpectedPeers) -> Manifest
     (preset.method, preset.training.budget_tokens) = (external::for_crowd(&preset.method, 4), 5_000_000);
     let (founder, data) = (PeerKey::default(), Data::Indexed { samples_per_epoch: 1, start_with: 1 });
     let mut draft = preset.manifest(Committee::Elected { founder }, data);
-    let mut extensions = draft.extensions();
-    (draft.admission, extensions.outer_gain) = (Admission::Invitation { issuer: founder }, true);
-    draft.set_extensions(extensions);
+    (draft.admission, draft.outer_gain) = (Admission::Invitation { issuer: founder }, true);
     draft.stop_at = steps.map(|steps| 4 * steps * u64::from(draft.training.batch));
     decide(draft, &Requested::new(Start::Script, Overrides::default(), peers)).manifest
 }

@@ -54,12 +54,10 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
         weight_decay: rounded((0.5 / (muon * steps)).min(0.1)),
         ..manifest.training
     };
-    let mut extensions = manifest.extensions();
-    (extensions.cooldown, extensions.beta1) = (Some(COOLDOWN), Some(BETA1));
+    (manifest.cooldown, manifest.beta1) = (Some(COOLDOWN), Some(BETA1));
     let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let forgotten = rounded(batch / REMEMBERED_TOKENS).max(1e-3);
-    extensions.beta2 = (forgotten < 0.01).then_some(1.0 - forgotten);
-    manifest.set_extensions(extensions);
+    manifest.beta2 = (forgotten < 0.01).then_some(1.0 - forgotten);
 }
 
 /// Adjusts the settings of [`set_training`], which are for up to four peers, to this many `peers` that take this many `steps` a round.
@@ -86,10 +84,8 @@ pub(super) fn adjust_to_crowd(manifest: &mut Manifest, peers: u32, steps: u32) {
     if let Method::TernLoCo(method) = &mut manifest.method {
         scale(&mut method.eta, 1.3);
     }
-    let mut extensions = manifest.extensions();
-    extensions.muon_momentum = (peers > 16).then(|| rounded(0.95 - 0.03 * beyond(16.0)));
-    extensions.lookahead = Some(rounded(LOOKAHEAD * brevity));
-    manifest.set_extensions(extensions);
+    manifest.muon_momentum = (peers > 16).then(|| rounded(0.95 - 0.03 * beyond(16.0)));
+    manifest.lookahead = Some(rounded(LOOKAHEAD * brevity));
 }
 
 /// Two significant digits, so that a manifest is readable and does not depend on the last bit of `powf`.
@@ -114,7 +110,7 @@ mod tests {
         for (batch, beta2) in [(1, Some(1.0 - 0.002)), (4, Some(1.0 - 0.0078)), (8, None)] {
             manifest.training.batch = batch;
             set_training(&mut manifest, 1000.0);
-            assert_eq!(manifest.extensions().beta2, beta2);
+            assert_eq!(manifest.beta2, beta2);
         }
     }
 }

@@ -136,7 +136,7 @@ impl ExpectedPeers {
         let usual_speed = (FLOPS / (6.0 * cost * parameters as f64 * per_step)).min(MAX_STEPS);
         let contributors = self.count();
         let voters = self.voters.unwrap_or(match &manifest.committee {
-            Committee::Elected { .. } => contributors.min(manifest.features().seats as u32),
+            Committee::Elected { .. } => contributors.min(manifest.max_seats() as u32),
             Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),
             Committee::Steward { .. } => 1,
         });

@@ -7,16 +7,13 @@ mod extensions;
 mod tests;
 
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{
-    Admission, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, Preset,
-};
+use driftless_protocol::agreed::manifest::{Admission, Manifest, Pacing, PlannedLink, Preset};
 use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, plan, plan_of_blobs};
 
 pub use expected::{ExpectedPeers, LATENCY, PEERS};
 pub use extensions::derive_extensions;
-pub(crate) use extensions::extend;
 
 use crate::crowd::{self, Choice, Crowd, Recipe, Search, Worth};
 use crate::defaults::{clip_for, method_for};
@@ -55,8 +52,8 @@ pub struct Requested {
     pub overrides: Overrides,
     /// The expected peers.
     pub peers: ExpectedPeers,
-    /// The version of the rules, unless it is the newest.
-    pub rules: Option<u32>,
+    /// Whether the session has rules below 7, as only a scenario can ask. It then gets no default that needs an extension.
+    pub has_older_rules: bool,
     /// Whether the creator adds noise for differential privacy.
     pub adds_noise: bool,
     /// Whether a pacing was given.
@@ -110,7 +107,7 @@ impl Settings {
 
 fn estimate(search: &Search, manifest: Manifest, peers: &ExpectedPeers) -> Choice {
     let mut around = peers.with_links(&search.given).circumstances(&search.given);
-    around.peers.voters = around.peers.voters.min(manifest.features().seats as u32);
+    around.peers.voters = around.peers.voters.min(manifest.max_seats() as u32);
     let choice = search.at_its_batch(manifest, around);
     let voters = seats::filled(around.peers.voters, choice.worth.rounds);
     let is_elected = matches!(choice.manifest.committee, Committee::Elected { .. });
@@ -135,7 +132,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     let (is_private, recipe) = (draft.data.is_private(), requested.recipe(&draft));
     let is_shared =
         (draft.model.is_of_texts() || draft.model.is_external()) && requested.may_extend(is_private);
-    extend(&mut draft, |extensions| (extensions.full_work, extensions.seats) = (is_shared, requested.seats));
+    (draft.full_work, draft.seats) = (is_shared, requested.seats);
     one_byte::complete(&mut draft, requested);
     draft.rules = draft.rules.max(draft.needed_rules());
     wait_for_sites(&mut draft, requested);
@@ -154,7 +151,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
     let [up, down] = [[contributor.up, voter.up], [contributor.down, voter.down]]
         .map(|rates| rates.into_iter().filter_map(|rate| rate.limit()).min());
     let link = up.map(|up| PlannedLink::new(up, down.unwrap_or(up.saturating_mul(ENOUGH_DOWNLINK))));
-    extend(&mut manifest, |extensions| extensions.planned_link = link.filter(|_| is_shared));
+    manifest.planned_link = link.filter(|_| is_shared);
     // The search may have raised the deadline.
     wait_for_sites(&mut manifest, requested);
     let clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
@@ -181,7 +178,7 @@ pub fn wait_for_sites(draft: &mut Manifest, requested: &Requested) {
     if draft.data.is_private()
         && draft.admission != Admission::Open
         && has_rounds
-        && requested.has_newest_rules()
+        && !requested.has_older_rules
     {
         draft.deadline.minimum = draft.deadline.maximum;
         draft.method.set_strict();
@@ -197,7 +194,7 @@ impl Requested {
             start,
             overrides,
             peers,
-            rules: None,
+            has_older_rules: false,
             adds_noise: false,
             has_pacing: false,
             seats: None,
@@ -230,18 +227,14 @@ impl Requested {
 
     /// Whether the session may have the defaults for a shared dataset, which need extensions.
     fn may_extend(&self, is_private: bool) -> bool {
-        !is_private && !self.adds_noise && self.has_newest_rules()
-    }
-
-    pub(crate) fn has_newest_rules(&self) -> bool {
-        self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+        !is_private && !self.adds_noise && !self.has_older_rules
     }
 
     fn is_for_crowd(&self, model: &Model, is_private: bool) -> bool {
         self.may_extend(is_private)
             && self.open.method
             && self.open.aggregation
-            && crowd::suits(model, &self.overrides, self.rules)
+            && crowd::suits(model, &self.overrides)
     }
 
     fn recipe(&self, draft: &Manifest) -> Recipe {
@@ -267,7 +260,7 @@ impl Requested {
 
     /// Gives outer momentum to sites that fine-tune with the default method. It would amplify the noise of differential privacy.
     fn set_momentum_of_sites(&self, draft: &mut Manifest) {
-        let is_open = self.open.method && self.overrides.method.is_none() && self.has_newest_rules();
+        let is_open = self.open.method && self.overrides.method.is_none() && !self.has_older_rules;
         let is_tuned = self.start == Start::Pretrained && draft.model.is_of_texts();
         let applies = is_open && is_tuned && draft.data.is_private() && !self.adds_noise;
         if let Some((_, mu)) = draft.method.nesterov_mut().filter(|(_, mu)| applies && **mu == 0.0) {
@@ -297,7 +290,7 @@ impl Requested {
         let (given, expected) = (self.overrides, self.peers.with_links(&draft));
         let peers = if recipe == Recipe::Preset { expected } else { expected.with_headroom(&draft) };
         let is_free = recipe != Recipe::Preset || self.has_forecast(&draft);
-        let may_encode = draft.extensions().statistics == 0;
+        let may_encode = draft.statistics == 0;
         let crowd = Crowd {
             around: peers.circumstances(&draft),
             counts_optimizer: self.has_overheads,

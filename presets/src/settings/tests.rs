@@ -121,7 +121,7 @@ fn other_values_are_kept_within_the_crowds_method() {
             (manifest.training.batch, manifest.method.codec(), manifest.combine),
             (3, codec, Combine::Mean)
         );
-        assert!(matches!(manifest.method, Method::TernLoCo(_)) && manifest.features().outer_gain, "{job:?}");
+        assert!(matches!(manifest.method, Method::TernLoCo(_)) && manifest.outer_gain, "{job:?}");
     }
 }
 
@@ -139,8 +139,8 @@ fn a_learning_rate_changes_no_other_setting() {
 fn a_plain_session_of_a_large_model_is_ready_for_a_crowd_on_home_links() {
     for kind in [Kind::Scratch, Kind::Full, Kind::Script] {
         let manifest = Job::plain(kind, "gpt:3-8-2048-512").manifest(Overrides::default());
-        assert!(manifest.combine.encoding().is_some() && manifest.features().seats == 4, "{manifest:?}");
-        assert_eq!(manifest.extensions().planned_link, Some(PlannedLink::new(2_500_000, 12_500_000)));
+        assert!(manifest.combine.encoding().is_some() && manifest.max_seats() == 4, "{manifest:?}");
+        assert_eq!(manifest.planned_link, Some(PlannedLink::new(2_500_000, 12_500_000)));
         assert_eq!(manifest.slowest_link, 125_000, "a guess refuses no link");
         assert_eq!(Job::plain(kind, "gpt:2-2-64-64").manifest(Overrides::default()).combine, Combine::Mean);
     }
@@ -151,7 +151,7 @@ fn a_job_that_is_too_short_for_a_crowd_keeps_its_steps() {
     let job = Job { tokens: 20_000_000, ..Job::plain(Kind::Scratch, "gpt:3-8-2048-512") };
     let manifest = job.manifest(Overrides::default());
     assert!(job.tokens / 512 / u64::from(manifest.training.batch) >= 1000, "{manifest:?}");
-    assert_eq!((manifest.features().tuned_for, manifest.features().seats), (Some(4), 4));
+    assert_eq!((manifest.tuned_for, manifest.max_seats()), (Some(4), 4));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_named_method_keeps_its_rule_and_its_optimizer() {
         job.peers.count = Some(32);
         let mut manifest = job.manifest(Overrides { method: Some(name), ..Overrides::default() });
         let paper = Manifest::preset(job.model).unwrap().with_method(name);
-        assert!(manifest.method.period() >= paper.method.period() && !manifest.features().outer_gain);
+        assert!(manifest.method.period() >= paper.method.period() && !manifest.outer_gain);
         manifest.method.set_period(paper.method.period());
         assert_eq!((manifest.method, manifest.training.optimizer), (paper.method, paper.training.optimizer));
     }

@@ -1,7 +1,7 @@
 //! The method and the hyperparameters of a session on a table, which `new` and the simulator pass on to
 //! [`decide`](crate::settings::decide).
 
-use driftless_protocol::agreed::manifest::{Admission, EXTENSIBLE_RULES, Manifest, Preset, Schema};
+use driftless_protocol::agreed::manifest::{Admission, Manifest, Preset, Schema};
 use driftless_protocol::method::fedhyper::Follows;
 use driftless_protocol::method::{Clip, Combine, MethodName};
 use driftless_protocol::model::Model;
@@ -34,8 +34,9 @@ pub struct TableRequest {
     pub privacy: Option<Privacy>,
     /// The number of sites that must join.
     pub min_sites: u16,
+    /// Whether the session has rules below 7, as only a scenario can ask.
+    pub has_older_rules: bool,
     is_private: bool,
-    has_newest_rules: bool,
 }
 
 /// What a privacy budget protects.
@@ -56,17 +57,16 @@ pub enum Privacy {
 }
 
 impl TableRequest {
-    /// A request without differential privacy, under these `rules` or else the newest.
+    /// A request without differential privacy.
     #[must_use]
-    pub fn new(overrides: Overrides, is_private: bool, rules: Option<u32>) -> TableRequest {
-        let has_newest_rules = rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES);
-        TableRequest { overrides, privacy: None, min_sites: 1, is_private, has_newest_rules }
+    pub fn new(overrides: Overrides, is_private: bool) -> TableRequest {
+        TableRequest { overrides, privacy: None, min_sites: 1, is_private, has_older_rules: false }
     }
 
     /// Whether numeric columns get bins. They are tuned for the sites' optimizer, and would make a linear model's weights hard to read.
     #[must_use]
     pub fn takes_bins(&self, model: &Wanted) -> bool {
-        self.has_newest_rules && self.is_for_sites() && matches!(model, Wanted::Mlp(_))
+        !self.has_older_rules && self.is_for_sites() && matches!(model, Wanted::Mlp(_))
     }
 
     /// The method that was given, or else the default for this model.
@@ -126,13 +126,13 @@ impl TableRequest {
 
     /// Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
     fn defaults_to_fedavg(&self, model: &Model) -> bool {
-        let is_open = self.overrides.method.is_none() && self.has_newest_rules;
+        let is_open = self.overrides.method.is_none() && !self.has_older_rules;
         is_open && self.is_for_sites() && self.privacy.is_none() && model.layers() == 1
     }
 
     /// Gives a preset the sites' optimizer, at its default learning rate.
     fn with_sgd(&self, preset: Preset, schema: &Schema, rows: u64) -> Preset {
-        match (self.privacy, self.has_newest_rules) {
+        match (self.privacy, !self.has_older_rules) {
             (Some(Privacy::Record { epsilon, clip, is_clip_open }), true) => {
                 // A longer clipping norm adds noise as a smaller epsilon would. A part of it is free, since the bias of a rare class
                 // needs long steps to arrive.

@@ -177,7 +177,7 @@ impl Charter {
             let first_members = control.members.iter().map(|member| member.key);
             first_members.for_each(|key| coordination.schedule.join(&method.rules(), 0.0, key, 0));
         }
-        control.federation.get_or_insert_default().coordination = Some(coordination);
+        control.coordination = Some(coordination);
         control
     }
 

@@ -18,7 +18,7 @@ impl Charter {
     #[doc(hidden)]
     pub fn pooled_epoch(&self, control: &ControlPage) -> Option<u64> {
         let (epoch, end) = self.estimated_length()?;
-        let sites: Vec<_> = control.sites().iter().filter(|site| site.rows > 0).collect();
+        let sites: Vec<_> = control.sites.iter().filter(|site| site.rows > 0).collect();
         if sites.is_empty() {
             return None;
         }
@@ -93,10 +93,8 @@ mod tests {
         (manifest.name, manifest.rules, manifest.stop_at) =
             ("epochs".into(), EXTENSIBLE_RULES, Some(10 * samples));
         manifest.admission = Admission::Invitation { issuer: key(0) };
-        let mut extensions = manifest.extensions();
-        (extensions.pooled_epochs, extensions.epoch_samples) = (true, Some(samples));
-        extensions.max_site_weight = Some(u32::MAX);
-        manifest.set_extensions(extensions);
+        (manifest.pooled_epochs, manifest.epoch_samples) = (true, Some(samples));
+        manifest.max_site_weight = Some(u32::MAX);
         let charter = Charter::new(manifest).unwrap();
         let control = charter.genesis_control();
         (charter, control)

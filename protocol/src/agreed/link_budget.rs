@@ -67,7 +67,7 @@ impl LinkBudget {
             rounds: [manifest, manifest.with_fast_rounds().as_ref().unwrap_or(manifest)].map(bytes),
             snapshot: (4 * manifest.arrays() * lengths.iter().sum::<usize>()) as u64,
             max_contributors: manifest.max_contributors.into(),
-            forwarding: features.forwarding,
+            forwarding: manifest.forwarding,
         })
     }
 

@@ -21,7 +21,7 @@ impl Charter {
     #[doc(hidden)]
     pub fn owners(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
         let later = control.changed(|change| if let Change::Owner(key) = change { Some(key) } else { None });
-        later.chain(self.features.owner)
+        later.chain(self.manifest.owner)
     }
 
     /// The key that may change the session, if any may.
@@ -55,7 +55,7 @@ impl Charter {
     pub(crate) fn issuers(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
         let owners = self.owners(control).filter(|_| self.token_issuer().is_some());
         let owners = owners.filter(|key| Some(*key) != self.token_issuer());
-        let is_valid = |key: &PeerKey| self.features.owner.is_none() || !control.convicted.contains(key);
+        let is_valid = |key: &PeerKey| self.manifest.owner.is_none() || !control.convicted.contains(key);
         self.token_issuer().into_iter().chain(owners).filter(is_valid)
     }
 
@@ -93,14 +93,14 @@ impl Charter {
 
     /// The codecs of a stream's open slot, if they are not the manifest's.
     pub(crate) fn fast_slot(&self, control: &ControlPage, stream: u16) -> Option<FastRounds> {
-        self.features.fast_rounds.filter(|_| control.is_fast_slot(stream))
+        self.manifest.fast_rounds.filter(|_| control.is_fast_slot(stream))
     }
 
     /// The codecs of the slot that counts this update, if they are not the manifest's. This needs no state.
     #[doc(hidden)]
     pub fn fast_slot_of(&self, stream: u16, update: &Payload) -> Option<FastRounds> {
         let values = *self.lengths.get(usize::from(stream))?;
-        self.features.fast_rounds.filter(|fast| fast.update.encoded_len(values) == update.bytes())
+        self.manifest.fast_rounds.filter(|fast| fast.update.encoded_len(values) == update.bytes())
     }
 
     /// The encoding of the result of the slot that counts this update, if the mean is encoded.

@@ -271,7 +271,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
     let deliveries = match (manifest.method.one_byte(), manifest.combine.encoding()) {
         (Some(_), _) => deliveries::deliveries_beside_lists(&around.peers, selected),
         (_, Some(encoding)) => {
-            let (result, forwarding) = (result / mean, manifest.extensions().forwarding);
+            let (result, forwarding) = (result / mean, manifest.forwarding);
             let serving = has_fast_voters(manifest, around);
             deliveries::deliveries_of_results(
                 &around.peers,
@@ -329,7 +329,7 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
 #[doc(hidden)]
 pub fn has_fast_voters(manifest: &Manifest, Circumstances { peers, lines, .. }: &Circumstances) -> bool {
     let [voter, usual] = [lines.voter, lines.contributor].map(|line| line.up.limit().unwrap_or(u64::MAX));
-    manifest.extensions().fast_voters
+    manifest.fast_voters
         && peers.contributors >= 2 * peers.voters
         && can_serve_all(voter, usual, peers.contributors.into(), peers.voters.into())
 }

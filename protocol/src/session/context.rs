@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::event::{Event, Output, Record};
-use super::extended::ExtendedOutput;
 use super::ground::Ground;
 use super::machines::consensus::Seats;
 use super::machines::writes::Writes;
@@ -26,8 +25,6 @@ use crate::basics::time::{Span, Time};
 
 /// The limit on reachable peers that are tracked: all members, and as many non-members.
 pub(super) const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
-/// The most extended outputs that wait for the driver.
-const MAX_EXTENDED: usize = 1024;
 /// The most blobs of queued blocks that are fetched at a time.
 pub(super) const MAX_BLOBS_AHEAD: usize = 128;
 /// A voter that sends nothing for this long, not even its head, is considered absent.
@@ -108,7 +105,8 @@ pub(super) struct Context {
     /// The disk's daily budget.
     pub writes: Writes,
     pub outputs: VecDeque<Output>,
-    pub extended: VecDeque<ExtendedOutput>,
+    /// The outputs that follow all others.
+    pub notices: VecDeque<Output>,
 }
 
 impl Context {
@@ -137,7 +135,7 @@ impl Context {
             writes: Writes::new(now, options.writes_per_day),
             options: Options { ticket, ..options },
             outputs: VecDeque::new(),
-            extended: VecDeque::new(),
+            notices: VecDeque::new(),
         }
     }
 
@@ -297,7 +295,7 @@ impl Context {
 
     /// Whether voters download an update from those that it was pushed to, and not from its author.
     pub fn voters_forward(&self) -> bool {
-        self.charter.features.forwarding || self.state.control.has_fast_voters()
+        self.charter.manifest.forwarding || self.state.control.has_fast_voters()
     }
 
     /// The other voters that can be reached, in the order of their ranks.
@@ -321,6 +319,11 @@ impl Context {
         now.since(self.head_at) < SILENT || self.absence(now).is_none()
     }
 
+    /// Queues an output.
+    pub fn output(&mut self, output: Output) {
+        if output.is_notice() { &mut self.notices } else { &mut self.outputs }.push_back(output);
+    }
+
     pub fn event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
@@ -331,16 +334,8 @@ impl Context {
 
     pub fn send(&mut self, to: Vec<PeerKey>, message: Message) {
         if !to.is_empty() {
-            self.outputs.push_back(Output::Send { to, message });
+            self.output(Output::Send { to, message });
         }
-    }
-
-    /// Queues an extended output. The oldest is dropped if the driver does not take them.
-    pub fn output_extended(&mut self, output: ExtendedOutput) {
-        if self.extended.len() == MAX_EXTENDED {
-            self.extended.pop_front();
-        }
-        self.extended.push_back(output);
     }
 
     /// Has a record written, durably before anything that follows.
@@ -356,8 +351,12 @@ impl Context {
     pub fn holdings(&self, to: Tell<'_>) {
         report_size(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
         report_size(to, "voters heard", self.heard_at.len(), MAX_SEATS);
-        report_size(to, "extended outputs", self.extended.len(), MAX_EXTENDED);
-        report_size(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
+        report_size(
+            to,
+            "outputs of one call",
+            self.outputs.len() + self.notices.len(),
+            self.fetched_at_most() + FEW,
+        );
         self.charter.cache.holdings(to);
     }
 

@@ -42,12 +42,14 @@ pub enum Input {
     },
     /// The last engine command has finished.
     WorkDone(WorkDone),
+    /// The remainder of a command to the engine is done: of the encoding for this slot, or else of a checkpoint.
+    RemainderDone(Option<Slot>, WorkDone),
     /// A candidate state was computed.
     Candidate {
         /// The job's id.
         id: u64,
-        /// The state after the block.
-        result: Result<State, CandidateError>,
+        /// The state after the block, with what a voter needs besides.
+        result: Result<Computed, CandidateError>,
     },
     /// A snapshot's pages were put together.
     Assembled(Result<Box<State>, String>),
@@ -64,15 +66,6 @@ pub enum Input {
     /// Revokes a member, or an invitation by its ticket's key. Only the session's owner, or a peer that may invite to a
     /// closed session, can do this.
     Revoke(PeerKey),
-    /// Like `Candidate`, with the outcome of [`CandidateJob::compute`]. Voters of a session with an encoded mean or
-    /// spot checks need it.
-    #[doc(hidden)]
-    Computed {
-        /// The job's id.
-        id: u64,
-        /// What it produced.
-        result: Result<Computed, CandidateError>,
-    },
     /// A trainer has arrived. It starts from the outer parameters.
     TrainerAttached {
         /// The number of batches that it can take per step.
@@ -82,9 +75,11 @@ pub enum Input {
     },
     /// The trainer is gone, and with it the work that was not sent.
     TrainerDetached,
-    /// Changes the session. Only its owner can do this.
-    #[doc(hidden)]
-    Change(Change),
+    /// The owner's user asks for these changes together, in place of pending ones of the same settings. A rollback's blob must be
+    /// in the store.
+    Changes(Vec<Change>),
+    /// Whether a joiner is still getting the session's files. A complete session does not end meanwhile.
+    HasDownloaders(bool),
 }
 
 /// What the peer's user may ask for.
@@ -170,8 +165,18 @@ pub enum Output {
     Forget(Vec<Hash>),
     /// Something a person or a log may want to know.
     Event(Event),
-    /// The session ended; no output follows.
+    /// An update of this member was too long, and was scaled down or left out.
+    Clipped(PeerKey),
+    /// The session ended; only notices follow.
     Finished(Ending),
+}
+
+impl Output {
+    /// Whether nothing depends on it, so that it comes after all other outputs of a call.
+    pub fn is_notice(&self) -> bool {
+        matches!(self, Output::Clipped(_))
+            || matches!(self, Output::Send { message, .. } if message.is_notice())
+    }
 }
 
 /// The timeout of a push to several peers, given the time `first` until the first of them held the blob.

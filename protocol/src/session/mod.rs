@@ -5,7 +5,6 @@
 //! [`Session::handle_timeout`] when the time that [`Session::next_timeout`] names has come; after each
 //! of them it drains [`Session::poll_output`] and acts on the outputs in order. Time never goes back.
 //! `Output::Persist` with `sync` is a barrier. After `Output::Finished` the session takes no more input.
-//! [`Session::handle_extended`] and [`Session::poll_extended`] do the same for newer inputs and outputs.
 //!
 //! # Parts
 //! Each part owns its state, and may use only the parts above it in this table. It receives the
@@ -15,7 +14,7 @@
 //!
 //! | part | job | inputs and messages |
 //! |---|---|---|
-//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `Finding`, `BlobStored`, `BlobFailed` |
+//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `Skip`, `TooSlow`, `Finding`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | sequences and follows batches of steps | `Samples`, `List` |
 //! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Declare`, `Presence`, `Revoke`, `Change`, `Reset` |
@@ -37,7 +36,6 @@ pub mod contribute;
 #[doc(hidden)]
 pub mod decide;
 pub mod event;
-pub mod extended;
 mod flow;
 #[allow(unreachable_pub)]
 #[doc(hidden)]
@@ -60,7 +58,6 @@ use std::sync::Arc;
 
 use crate::agreed::charter::Charter;
 use crate::agreed::state::State;
-use crate::agreed::transition::Computed;
 use crate::basics::identity::{PeerKey, Signer};
 use crate::basics::time::Time;
 use collect::Collect;
@@ -75,9 +72,6 @@ use one_byte::Stepping;
 use participation::{Participation, ask_to_leave};
 use restart::Restart;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "its released path")]
-pub use crate::released::Turns;
 pub use collect::priorities::{LONGEST_WAIT, Priorities};
 pub use context::{Absence, Options, WRITES_PER_DAY};
 #[doc(hidden)]
@@ -108,20 +102,8 @@ impl Session {
     /// Blocks after the snapshot are applied again from their blobs, then the log of the running height
     /// is replayed (votes and locks come back), then the checkpoint is taken up. Until then, and until
     /// it heard from others (`recall`), this peer neither votes nor contributes.
+    /// Unless it `has_trainer`, it also waits for [`Input::TrainerAttached`].
     pub fn restore(
-        now: Time,
-        charter: Arc<Charter>,
-        signer: Signer,
-        options: Options,
-        genesis: impl FnOnce() -> State,
-        recovered: Recovered,
-    ) -> Session {
-        Session::restore_with(now, charter, signer, options, genesis, recovered, true)
-    }
-
-    /// Like [`Session::restore`]. Unless it `has_trainer`, the session waits for [`Input::TrainerAttached`].
-    #[doc(hidden)]
-    pub fn restore_with(
         now: Time,
         charter: Arc<Charter>,
         signer: Signer,
@@ -227,19 +209,8 @@ impl Session {
                 self.announce_own(now, ready);
             }
             Input::WorkDone(done) => self.engine_answered(now, done),
-            Input::Candidate { id, result } => {
-                self.candidate_done(
-                    now,
-                    id,
-                    result.map(|state| Computed {
-                        state,
-                        sample: None,
-                        pieces: Vec::new(),
-                        sizes: Vec::new(),
-                    }),
-                );
-            }
-            Input::Computed { id, result } => self.candidate_done(now, id, result),
+            Input::RemainderDone(slot, done) => self.remainder_done(now, slot, done),
+            Input::Candidate { id, result } => self.candidate_done(now, id, result),
             Input::Assembled(result) => self.assembled(now, result),
             Input::StateDamaged(what) => self.state_is_wrong(self.cx.height() + 1, &what),
             Input::Reloaded(result) => self.reloaded(now, result),
@@ -248,7 +219,8 @@ impl Session {
             Input::Command(command) => self.command(now, command),
             Input::Reseat(seats) => self.reset_committee(now, Some(seats)),
             Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),
-            Input::Change(change) => self.decide.pending.changes.request(&mut self.cx, vec![change]),
+            Input::Changes(changes) => self.decide.pending.changes.request(&mut self.cx, changes),
+            Input::HasDownloaders(has_any) => self.participation.set_downloaders(now, has_any),
         }
         if matters {
             self.make_progress(now);
@@ -282,7 +254,7 @@ impl Session {
 
     /// The next thing to do, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.cx.outputs.pop_front()
+        self.cx.outputs.pop_front().or_else(|| self.cx.notices.pop_front())
     }
 
     /// When to call `handle_timeout`, if nothing else happens before.
@@ -364,7 +336,7 @@ impl Session {
 
     fn handle_message(&mut self, now: Time, from: PeerKey, message: Message) {
         let Session { cx, contribute, collect, decide, follow, restart, stepping, participation, .. } = self;
-        if cx.voters().contains(&from) {
+        if cx.voters().contains(&from) && !message.is_notice() {
             cx.hear(now, from);
         }
         match message {
@@ -384,6 +356,9 @@ impl Session {
             Message::Stand(statement) => decide.pending.stand_received(cx, statement),
             Message::Declare(statement) => decide.pending.declaration_received(cx, statement),
             Message::Change(request) => decide.pending.change_received(cx, request),
+            Message::Changes(requests) => decide.pending.changes.group_received(cx, from, requests),
+            Message::Skip(slot) => collect.slots.skipped(cx.ground(), from, slot),
+            Message::TooSlow(peer) => collect.slow_links.received(cx, from, peer),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),
@@ -426,11 +401,13 @@ impl Session {
             ),
             Message::GetStatements => restart.statements_asked(cx, &collect.slots, decide, from),
             Message::Statements(statements) => self.statements_received(now, from, *statements),
-            // Answered by the driver from its store.
+            // Answered by the driver.
             Message::GetBlocks { .. }
             | Message::GetSnapshot { .. }
             | Message::GetManifest
             | Message::GetCredit(_)
+            | Message::Downloading(_)
+            | Message::GetUnreached
             | Message::GetPeers => {}
             // Read by the driver.
             Message::Hello { .. }
@@ -438,7 +415,9 @@ impl Session {
             | Message::Peers(_)
             | Message::Credit(_)
             | Message::DialBack
-            | Message::Validation(_)
+            | Message::Validation(..)
+            | Message::Downloaders(_)
+            | Message::Unreached(_)
             | Message::Show(_)
             | Message::Redeemed { .. }
             | Message::Refused => {}

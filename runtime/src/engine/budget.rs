@@ -203,7 +203,7 @@ fn cpu_bytes(manifest: &Manifest, threads: usize) -> u64 {
 
 /// The number of updates to expect in a slot.
 fn contributors(manifest: &Manifest) -> u32 {
-    let expected = manifest.features().tuned_for.map_or(ExpectedPeers::default().count(), u32::from);
+    let expected = manifest.tuned_for.map_or(ExpectedPeers::default().count(), u32::from);
     expected.min(manifest.max_contributors.into())
 }
 

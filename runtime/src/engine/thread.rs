@@ -10,7 +10,6 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Remainder, Work, WorkDone};
 use driftless_protocol::session::event::Input;
-use driftless_protocol::session::extended::ExtendedInput;
 use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;
@@ -40,7 +39,7 @@ pub struct ComputeWorker {
     jobs: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
     /// The results of the commands' remainders.
-    finished: mpsc::Receiver<ExtendedInput>,
+    finished: mpsc::Receiver<Input>,
 }
 
 impl ComputeWorker {
@@ -95,7 +94,7 @@ impl ComputeWorker {
     }
 
     /// Waits for the result of a command's remainder.
-    pub(crate) async fn finished(worker: Option<&mut ComputeWorker>) -> Option<ExtendedInput> {
+    pub(crate) async fn finished(worker: Option<&mut ComputeWorker>) -> Option<Input> {
         worker?.finished.recv().await
     }
 
@@ -120,7 +119,7 @@ fn work<'scope>(
     mut gate: Gate<impl Engine>,
     jobs: &Receiver<Work>,
     answers: &mpsc::Sender<Input>,
-    results: Option<&'scope mpsc::Sender<ExtendedInput>>,
+    results: Option<&'scope mpsc::Sender<Input>>,
     scope: &'scope Scope<'scope, '_>,
 ) {
     // A burst includes the wait for its command, in which the rest of the process works.
@@ -154,12 +153,12 @@ fn work<'scope>(
 
 fn finish_beside<'scope>(
     remainder: Remainder,
-    results: &'scope mpsc::Sender<ExtendedInput>,
+    results: &'scope mpsc::Sender<Input>,
     scope: &'scope Scope<'scope, '_>,
 ) {
     let slot = remainder.slot();
     // This fails only if the session has ended.
-    let report = move |done| drop(results.blocking_send(ExtendedInput::Finished(slot, done)));
+    let report = move |done| drop(results.blocking_send(Input::RemainderDone(slot, done)));
     let thread = std::thread::Builder::new().name("exchange".into());
     let finish = move || {
         driftless_compute::give_way();

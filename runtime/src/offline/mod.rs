@@ -338,7 +338,7 @@ pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root:
         (manifest.method.blob_bytes(longest) + manifest.wide_bytes()).max(piece)
     };
     let fast = charter.manifest.with_fast_rounds().as_ref().map_or(0, longest_blob);
-    let statistics = 4 * charter.manifest.extensions().statistics;
+    let statistics = 4 * charter.manifest.statistics;
     let update = longest_blob(&charter.manifest).max(fast).max(statistics);
     read_blob(&folder.blobs(), root, update.max(Rollback::max_length(charter)))
 }

@@ -108,7 +108,7 @@ impl Budget {
 
     /// Checks the parameters, and that the session can honor them.
     pub fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
-        if manifest.extensions().statistics > 0 {
+        if manifest.statistics > 0 {
             return Err(PrivacyError::Statistics);
         }
         if self.unit == Unit::Site {

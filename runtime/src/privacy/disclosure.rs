@@ -129,7 +129,7 @@ impl Disclosed {
             _ if requirements.withhold.contains(kind) => false,
             Updates | Counts => true,
             Gradients => manifest.gradients().is_some() && !has_budget,
-            Statistics => manifest.extensions().statistics > 0,
+            Statistics => manifest.statistics > 0,
             // They get no noise.
             Metrics => is_private && !has_budget && charter.counts_rounds(),
             Summaries => is_creator && (manifest.data.schema().is_some() || manifest.model.is_external()),

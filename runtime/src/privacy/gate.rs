@@ -47,7 +47,7 @@ fn statistics_of(engine: &impl Engine, charter: &Charter) -> Result<Statistics, 
     let (tensors, manifest) = (engine.tensors(), &charter.manifest);
     let tensors: Vec<_> =
         tensors.iter().map(|(name, offset, length)| (name.as_str(), *offset, *length)).collect();
-    let first = manifest.model.parameters().saturating_sub(manifest.extensions().statistics) as usize;
+    let first = manifest.model.parameters().saturating_sub(manifest.statistics) as usize;
     let of_fragment = |ranges: Vec<Range<usize>>| {
         let mut end = 0;
         let parts = ranges.into_iter().map(|range| {

@@ -1,13 +1,13 @@
 //! Turns what a site sends into entries of its audit log.
 //!
-//! The patterns name every message, and every field of a site's statements, so that a new one does not compile until it is handled here.
+//! The patterns name every field of a site's statements, so that a new one does not compile until it is handled here.
 
 use driftless_protocol::agreed::block::{Announcement, Block, HeldOut, Item, Payload, Slot, Work};
 use driftless_protocol::agreed::membership::{Declaration, Noise};
 use driftless_protocol::method::masking::Sealed;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::Record;
-use driftless_protocol::session::message::{Message, Validation};
+use driftless_protocol::session::message::{Disclosure, Message, Validation};
 use driftless_protocol::{Hash, PeerKey};
 
 use super::log::{Announced, Declared, Logged, SentMetrics};
@@ -15,52 +15,12 @@ use super::log::{Announced, Declared, Logged, SentMetrics};
 impl Logged {
     /// The entry for a message that the site with the key `me` is about to send, if it needs one.
     pub(crate) fn from_message(message: &Message, me: PeerKey) -> Option<Logged> {
-        match message {
-            Message::Validation(metrics) => Some(Logged::from_metrics(metrics, &[])),
-            Message::HeldOut(signed) => Some(held_out(&signed.content)),
-            Message::GetCredit(signed) => signed.as_ref().map(|signed| name(&signed.content)),
-            Message::Declare(signed) => (signed.by == me).then(|| declaration(&signed.content)),
-            Message::Propose { proposal: _, block } => declaration_in(block, me),
-            // An announcement is logged when it is signed, by `from_record`.
-            Message::Announce { announcement: _, mirrors: _, relay: _ } => None,
-            // The gate logs the per-sample measurements of a slot as one update.
-            Message::Samples { slot: _, step: _, bytes: _ }
-            | Message::List { slot: _, step: _, listed: _, bytes: _ } => None,
-            // These repeat statements that are logged already.
-            Message::Block(_)
-            | Message::Blocks(_)
-            | Message::Snapshot(_)
-            | Message::Statements(_)
-            | Message::Credit(_) => None,
-            // `audit` reads the creator's schema from the manifest itself.
-            Message::Manifest(_) => None,
-            // These do not depend on a site's data. Spot checks are made only on a shared dataset.
-            Message::Vote(_)
-            | Message::Join(_)
-            | Message::Leave(_)
-            | Message::Hello { data: _, known: _ }
-            | Message::Head { height: _ }
-            | Message::GetBlocks { from: _ }
-            | Message::GetSnapshot { since: _ }
-            | Message::GetManifest
-            | Message::GetStatements
-            | Message::Presence(_)
-            | Message::Stand(_)
-            | Message::Reset(_)
-            | Message::GetPeers
-            | Message::Peers(_)
-            | Message::DialBack
-            | Message::Show(_)
-            | Message::Refused
-            | Message::Revoke(_)
-            | Message::Unmask(_)
-            | Message::Circle(_)
-            | Message::RoundKey(_)
-            | Message::DropOut { slot: _ }
-            | Message::Redeemed { ticket: _, guest: _ }
-            | Message::Pieces { height: _, missing: _ }
-            | Message::Finding(_)
-            | Message::Change(_) => None,
+        match message.disclosure()? {
+            Disclosure::Validation(metrics, named) => Some(Logged::from_metrics(metrics, named)),
+            Disclosure::HeldOut(metrics) => Some(held_out(metrics)),
+            Disclosure::Name(display_name) => Some(name(display_name)),
+            Disclosure::Declaration(signed) => (signed.by == me).then(|| declaration(&signed.content)),
+            Disclosure::Block(block) => declaration_in(block, me),
         }
     }
 
@@ -73,8 +33,8 @@ impl Logged {
         }
     }
 
-    /// The entry for validation metrics, with the `named` ones of an extended message.
-    pub(crate) fn from_metrics(metrics: &Validation, named: &[(String, u32)]) -> Logged {
+    /// The entry for validation metrics, with those that a script has `named`.
+    fn from_metrics(metrics: &Validation, named: &[(String, u32)]) -> Logged {
         let Validation { height, rows, loss, accuracy, balanced_accuracy, auc } = *metrics;
         let [loss, accuracy, balanced_accuracy, auc] = [Some(loss), accuracy, balanced_accuracy, auc]
             .map(|bits| bits.map(|bits| f32::from_bits(bits).into()));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
-use driftless_protocol::agreed::manifest::{Extensions, Manifest};
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::session::message::Validation;
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +56,7 @@ impl Metrics {
             && self.loss.is_finite()
             && shares.iter().flatten().all(|share| (0.0..=1.0).contains(share))
             && self.named.len() <= MAX_NAMED
-            && self.named.iter().all(|(name, value)| Extensions::is_metric_name(name) && value.is_finite())
+            && self.named.iter().all(|(name, value)| Manifest::is_metric_name(name) && value.is_finite())
     }
 
     pub fn message(&self) -> Validation {
@@ -116,8 +116,7 @@ pub struct Criterion {
 
 impl Criterion {
     pub fn of(manifest: &Manifest) -> Criterion {
-        let Extensions { best_metric, maximize, .. } = manifest.extensions();
-        Criterion { name: best_metric, maximize }
+        Criterion { name: manifest.best_metric.clone(), maximize: manifest.maximize }
     }
 
     /// The metric, with the sign by which lower is better.

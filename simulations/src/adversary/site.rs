@@ -40,8 +40,15 @@ impl Site {
     ) -> Site {
         let worker = Worker::new(StandIn::new(charter, landscape, None), charter);
         let (now, options, genesis) = (Time(0), Options::default(), || charter.genesis_state());
-        let mut session =
-            Session::restore(now, charter.clone(), signer.clone(), options, genesis, Recovered::default());
+        let mut session = Session::restore(
+            now,
+            charter.clone(),
+            signer.clone(),
+            options,
+            genesis,
+            Recovered::default(),
+            true,
+        );
         session.seed_round_keys(Random::key(0, &format!("round keys of {}", signer.key())));
         session.handle_input(now, Input::Connected(coordinator));
         let worker = worker.expect("the stand-in has the session's tensors");
@@ -82,7 +89,7 @@ impl Site {
             Output::Fetch { root, .. } => Some(Input::BlobStored(root)),
             Output::Push { root, .. } => Some(Input::Pushed { root, to: vec![self.coordinator] }),
             Output::Evaluate(job) => {
-                Some(Input::Candidate { id: job.id, result: job.run(&mut |root| read(blobs, root)) })
+                Some(Input::Candidate { id: job.id, result: job.compute(&mut |root| read(blobs, root)) })
             }
             Output::Work(work) => {
                 let done = self.worker.execute(work);

@@ -36,13 +36,13 @@ impl Seats {
     /// A checker for a session with this charter.
     pub fn new(charter: &Charter) -> Seats {
         let (session, committee) = (charter.session, charter.manifest.committee.clone());
-        let owner = charter.features.owner.filter(|_| charter.features.recovery);
+        let owner = charter.manifest.owner.filter(|_| charter.features.recovery);
         Seats {
             session,
             committee,
             owner,
             has_quick_seats: charter.features.quick_seats,
-            most: charter.features.seats,
+            most: charter.manifest.max_seats(),
             missed: BTreeMap::new(),
         }
     }

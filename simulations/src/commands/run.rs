@@ -53,12 +53,6 @@ pub struct Arguments {
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-}
-
-/// Further options of `run`. [`Arguments`] cannot gain fields, because other programs build it with a literal.
-#[doc(hidden)]
-#[derive(Debug, Default, clap::Args)]
-pub struct ExtraOptions {
     /// End the run normally after this virtual time, such as 3h [default: the scenario's, or none]
     #[arg(long, value_parser = seconds, conflicts_with = "limit")]
     duration: Option<u64>,
@@ -96,22 +90,12 @@ struct Prepared {
 /// # Errors
 /// An invariant is violated, or some peers did not finish.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    run_with(arguments, &ExtraOptions::default())
-}
-
-/// Like [`run`], with further options.
-#[doc(hidden)]
-pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), CommandError> {
     let prepared = match &arguments.scenario {
         Some(path) => {
             let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
-            prepare(
-                with_options(arguments, extra, text).map_err(wrong_in(path))?,
-                path,
-                arguments.out.clone(),
-            )?
+            prepare(with_options(arguments, text).map_err(wrong_in(path))?, path, arguments.out.clone())?
         }
-        None => make(arguments, extra)?,
+        None => make(arguments)?,
     };
     execute(&prepared, arguments.plot.is_some(), arguments.json)
 }
@@ -164,18 +148,14 @@ fn wrong_in(path: &Path) -> impl Fn(ScenarioError) -> CommandError + Copy {
 }
 
 /// Applies the options to a scenario's text, so that the output folder shows exactly what ran.
-fn with_options(
-    arguments: &Arguments,
-    extra: &ExtraOptions,
-    mut text: String,
-) -> Result<String, ScenarioError> {
+fn with_options(arguments: &Arguments, mut text: String) -> Result<String, ScenarioError> {
     let time = |value: Option<u64>| value.map(|seconds| format!("{seconds}s"));
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     for (field, value) in [
         ("seed", number(arguments.seed)),
         ("tokens", number(arguments.tokens)),
         ("limit", time(arguments.limit)),
-        ("duration", time(extra.duration)),
+        ("duration", time(arguments.duration)),
     ] {
         if let Some(value) = value {
             text = Scenario::vary(&text, field, &value)?;
@@ -209,7 +189,7 @@ fn prepare(text: String, path: &Path, out: Option<PathBuf>) -> Result<Prepared, 
     })
 }
 
-fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, CommandError> {
+fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     if !(1..=16).contains(&arguments.peers) || arguments.loss > 1000 {
         return Err(CommandError::Usage("--peers must be 1 to 16, and --loss at most 1000".into()));
     }
@@ -233,7 +213,7 @@ fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, Command
     Ok(Prepared {
         plan: Plan { setup, wishes: Vec::new(), regions: Vec::new() },
         timing: Timing::new(
-            extra.duration.map(Span::seconds),
+            arguments.duration.map(Span::seconds),
             Span::seconds(arguments.limit.unwrap_or(3600)),
         ),
         name: format!("{} peers, seed {seed}", arguments.peers),

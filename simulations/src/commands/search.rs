@@ -27,7 +27,7 @@ pub struct Arguments {
     #[arg(long, value_parser = numbers, value_name = "NUMBERS")]
     pub faults: Option<Numbers>,
     /// With --seeds 1: keep only the user commands with these indices, or `none`
-    #[arg(long = "commands", alias = "wishes", value_parser = numbers, value_name = "NUMBERS")]
+    #[arg(long = "commands", value_parser = numbers, value_name = "NUMBERS")]
     pub wishes: Option<Numbers>,
     /// With --seeds 1: end the session after this many tokens
     #[arg(long, value_parser = quantity::count)]

@@ -220,9 +220,7 @@ impl World {
                 .for_each(|(state, metrics)| self.own.pool(peer).add(*key, state, metrics, head));
             let sites = self.training_sites();
             self.judge(peer, &sites, &sites);
-            if (1..=self.own.pool(0).since_best)
-                .contains(&u32::from(self.charter.manifest.extensions().patience))
-            {
+            if (1..=self.own.pool(0).since_best).contains(&u32::from(self.charter.manifest.patience)) {
                 self.end_session();
             }
         }

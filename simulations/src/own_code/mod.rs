@@ -41,7 +41,7 @@ pub(crate) use script::{Creation, Script, with_placeholders};
 
 use crate::engine::{EngineKind, SimEngine};
 
-/// A peer's worker. The released [`SimEngine`] cannot get a variant for scripts.
+/// A peer's worker.
 pub(crate) enum AnyWorker {
     BuiltIn(Box<Worker<SimEngine>>),
     Script(Box<Worker<ScriptEngine>>),

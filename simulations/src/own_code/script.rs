@@ -80,7 +80,7 @@ impl Script {
         let bytes = std::fs::read(&call.tensors).map_err(|error| error.to_string())?;
         let (mut table, mut parameters) = model_file::parse(&bytes)?;
         // `new` leaves out what the session does not exchange or compare.
-        if manifest.extensions().statistics == 0 {
+        if manifest.statistics == 0 {
             table.statistics.clear();
         }
         if !is_table_of(&table, &manifest) {

@@ -59,9 +59,7 @@ impl Scenario {
         if let Some(reason) = form.obstacle(&setup.manifest) {
             return Err(wrong("compressor", reason));
         }
-        let mut extensions = setup.manifest.extensions();
-        extensions.fast_rounds = None;
-        setup.manifest.set_extensions(extensions);
+        setup.manifest.fast_rounds = None;
         setup.manifest.method.set_codec(Codec::F32);
         let (function, charter) = self.function(&form.named(), setup)?;
         let compressor = Compressor::new(function, form.error_feedback, &charter)

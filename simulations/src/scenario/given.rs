@@ -1,7 +1,9 @@
 //! The settings that a scenario gives: its fields that are options of `driftless new`, and its `[session]` table.
 
 use driftless_presets::presets::Overrides;
+use driftless_presets::tables::TableRequest;
 use driftless_presets::{NamedMethod, TermsError};
+use driftless_protocol::agreed::manifest::EXTENSIBLE_RULES;
 use driftless_protocol::agreed::manifest::{Manifest, RULES, text};
 use driftless_protocol::method::{Combine, MethodName};
 use serde::de::DeserializeOwned;
@@ -48,6 +50,17 @@ impl Scenario {
     /// The rules to choose the defaults for, unless they are left open. The rules `"oldest"` may rise from there.
     pub(super) fn requested_rules(&self) -> Option<u32> {
         self.sets("rules").then(|| self.in_session("rules").unwrap_or(RULES))
+    }
+
+    pub(super) fn has_older_rules(&self) -> bool {
+        self.requested_rules().is_some_and(|rules| rules < EXTENSIBLE_RULES)
+    }
+
+    /// What the defaults of a table depend on.
+    pub(super) fn table_request(&self, given: Overrides) -> TableRequest {
+        let mut request = TableRequest::new(given, self.is_private());
+        request.has_older_rules = self.has_older_rules();
+        request
     }
 
     pub(super) fn is_private(&self) -> bool {

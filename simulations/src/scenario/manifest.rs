@@ -195,8 +195,9 @@ impl<'a> Draft<'a> {
         given.batch = given.batch.or(scenario.in_session("training.batch"));
         given.combine = given.combine.or(scenario.in_session("combine"));
         let mut requested = Requested::new(start, given, peers);
-        (requested.rules, requested.has_pacing) = (scenario.requested_rules(), scenario.sets("pacing"));
-        requested.open.aggregation = requested.rules.is_none_or(|rules| rules >= STRICT_RULES);
+        (requested.has_older_rules, requested.has_pacing) =
+            (scenario.has_older_rules(), scenario.sets("pacing"));
+        requested.open.aggregation = scenario.requested_rules().is_none_or(|rules| rules >= STRICT_RULES);
         // Earlier releases fine-tuned with Streaming DiLoCo, and a table for it must still apply.
         requested.open.method = scenario.from.is_none() || !scenario.sets("method.streaming-diloco");
         requested.seats = scenario.in_session("extensions.seats.value");
@@ -245,7 +246,7 @@ impl<'a> Draft<'a> {
     }
 
     fn table(&self, given: Overrides) -> TableRequest {
-        TableRequest::new(given, self.scenario.is_private(), self.scenario.requested_rules())
+        self.scenario.table_request(given)
     }
 
     fn rows_per_site(&self) -> u64 {

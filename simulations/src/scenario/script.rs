@@ -186,9 +186,8 @@ impl Scenario {
         let Creation { mut manifest, parameters, warnings } =
             script.create(&given).map_err(|error| wrong("script", error))?;
 
-        let (creator, mut extensions) = (setup.signers()[0].key(), manifest.extensions());
-        extensions.owner = extensions.owner.and(Some(creator));
-        manifest.set_extensions(extensions);
+        let creator = setup.signers()[0].key();
+        manifest.owner = manifest.owner.and(Some(creator));
         if let Admission::Invitation { issuer } = &mut manifest.admission {
             *issuer = creator;
         }

@@ -9,7 +9,7 @@ use driftless_compute::huggingface::{self, Companions};
 use driftless_compute::{Adapters, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_presets::presets::preset_of;
-use driftless_presets::tables::{self, TableRequest, Wanted};
+use driftless_presets::tables::{self, Wanted};
 use driftless_presets::tuning;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
@@ -121,8 +121,7 @@ impl Scenario {
         let (Described { mut schema, rows, .. }, _) =
             describe_as(&files, &options, &choices, &reading).map_err(of("data"))?;
         if let Some(choice) = self.method_choice()?
-            && TableRequest::new(self.overrides(choice.name())?, self.is_private(), self.requested_rules())
-                .takes_bins(&wanted)
+            && self.table_request(self.overrides(choice.name())?).takes_bins(&wanted)
         {
             add_bins(&mut schema, &files, rows).map_err(of("data"))?;
         }
@@ -178,12 +177,11 @@ fn add_bins(schema: &mut Schema, files: &[PathBuf], rows: u64) -> Result<(), Tab
 /// Weights each site by its samples. As in `new`, an open session counts at most ten times the creator's `rows`.
 pub(super) fn weigh_by_rows(manifest: &mut Manifest, rows: u64) {
     let capped = u32::try_from(10 * rows).ok().filter(|_| manifest.admission == Admission::Open);
-    let (at_most, mut extensions) = (capped.unwrap_or(u32::MAX), manifest.extensions());
+    let at_most = capped.unwrap_or(u32::MAX);
     match &mut manifest.data {
         manifest::Data::Table { rows: Rows::Houses(sites), .. } => sites.weight = Weight::Rows { at_most },
-        _ => extensions.max_site_weight = Some(at_most),
+        _ => manifest.max_site_weight = Some(at_most),
     }
-    manifest.set_extensions(extensions);
 }
 
 /// The source of samples that have no schema. Texts in other formats are converted into `scratch`.
@@ -254,7 +252,7 @@ impl Loaded {
         if let Weights::Frozen(weights) = &self.task.weights {
             let bytes: Vec<u8> = weights.iter().flat_map(|weight| weight.to_le_bytes()).collect();
             let base = DataFile { name: "base".into(), length: bytes.len() as u64, root: Hash::of(&bytes) };
-            manifest.set_origin(Origin::Seed.with_files(None, Some(base)));
+            manifest.origin = Origin::Seed.with_files(None, Some(base));
         }
         Ok(())
     }
@@ -265,7 +263,7 @@ impl Loaded {
             let charter = Charter::new(manifest.clone()).map_err(of("session"))?;
             let genesis = self.task.genesis(&charter).map_err(of("from"))?;
             let pages = genesis.arrays[0].iter().flat_map(|array| array.pages());
-            manifest.set_origin(Origin::Imported(pages.map(|page| page.hash()).collect()));
+            manifest.origin = Origin::Imported(pages.map(|page| page.hash()).collect());
         }
         Ok(())
     }

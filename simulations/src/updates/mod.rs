@@ -77,7 +77,7 @@ impl Updates {
     ) -> Result<Vec<u8>, CodecError> {
         let (method, values) = (&charter.manifest.method, charter.lengths[update.fragment]);
         // A member's first update may have another codec.
-        let fast = charter.features.fast_rounds.map(|fast| fast.update);
+        let fast = charter.manifest.fast_rounds.map(|fast| fast.update);
         let mut codecs = [method.codec(), method.codec_after(0), fast].into_iter().flatten();
         let Some(codec) = codecs.find(|codec| codec.encoded_len(values) == update.bytes.len() as u64) else {
             return Ok(update.bytes);

@@ -7,7 +7,6 @@ use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::one_byte::Measurement;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use driftless_protocol::session::event::{Command, Input};
-use driftless_protocol::session::extended::{ExtendedInput, ExtendedMessage};
 use driftless_protocol::session::message::Message;
 
 use super::{NET, Violation, World};
@@ -55,13 +54,13 @@ impl World {
                 self.input(peer, Input::WorkDone(done))
             }
             Scheduled::Encoded { peer, life, slot, done } if self.lives(peer, life) => {
-                self.extended_input(peer, ExtendedInput::Finished(Some(slot), done))
+                self.input(peer, Input::RemainderDone(Some(slot), done))
             }
             Scheduled::Compute { peer, life, job } if self.lives(peer, life) => {
                 let id = job.id;
                 let result = self.compute(peer, *job);
                 self.check_outer_step(peer)?;
-                self.input(peer, Input::Computed { id, result })
+                self.input(peer, Input::Candidate { id, result })
             }
             Scheduled::Assemble { peer, life, job } if self.lives(peer, life) => {
                 let disk = &self.peers[peer].disk;
@@ -196,7 +195,7 @@ impl World {
             return Ok(());
         }
         self.tell(peer)?;
-        if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) | Input::Change(_) = &input {
+        if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) | Input::Changes(_) = &input {
             self.checkers.progress.disturbed(self.now);
         }
         if let Input::Command(Command::Stop) = &input {
@@ -205,15 +204,6 @@ impl World {
         let now = self.peers[peer].clock.local(self.now);
         let Some(session) = self.peers[peer].session.as_mut() else { return Ok(()) };
         session.handle_input(now, input);
-        self.drain(peer)
-    }
-
-    fn extended_input(&mut self, peer: usize, input: ExtendedInput) -> Result<(), Violation> {
-        self.tell(peer)?;
-        let now = self.peers[peer].clock.local(self.now);
-        if let Some(session) = &mut self.peers[peer].session {
-            session.handle_extended(now, input);
-        }
         self.drain(peer)
     }
 
@@ -229,9 +219,6 @@ impl World {
             return Ok(());
         }
         self.peers[to].traffic.messages_received += bytes.len() as u64;
-        if let Ok(message) = ExtendedMessage::from_bytes(bytes) {
-            return self.extended_input(to, ExtendedInput::Message(self.peers[from].key, message));
-        }
         let message = if reply { Message::from_reply_bytes(bytes) } else { Message::from_bytes(bytes) };
         let undecodable =
             |error| Promise::Driver.broken(format!("sent a message that cannot be decoded: {error}"));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use driftless_protocol::agreed::block::{Block, CertifiedBlock, Change, Height, Rollback};
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::session::extended::ExtendedInput;
+use driftless_protocol::session::event::Input;
 
 use super::{Decided, Violation, World};
 use crate::disk::Disk;
@@ -49,7 +49,7 @@ impl World {
         let rate = state.control.rate_in_millionths().min(session.state().control.rate_in_millionths());
         peer.disk.store_blob(rollback.root, blob.into());
         let changes = vec![Change::Rollback(rollback), Change::LearningRate(rate)];
-        session.handle_extended(peer.clock.local(self.now), ExtendedInput::Changes(changes));
+        session.handle_input(peer.clock.local(self.now), Input::Changes(changes));
         self.drain(owner)
     }
 

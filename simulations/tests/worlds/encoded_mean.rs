@@ -52,9 +52,7 @@ fn a_members_traffic_does_not_grow_with_the_session() {
 }
 
 fn forwarding(mut setup: Setup) -> Setup {
-    let mut extensions = setup.manifest.extensions();
-    extensions.forwarding = true;
-    setup.manifest.set_extensions(extensions);
+    setup.manifest.forwarding = true;
     setup.manifest.rules = setup.manifest.needed_rules();
     setup
 }

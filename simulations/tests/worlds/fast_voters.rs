@@ -38,11 +38,9 @@ fn setup(seed: u64, role: &str, crash: Option<u64>) -> Setup {
     let (manifest, ternary) = (&mut setup.manifest, |bytes| Codec::Ternary(Ternary { bytes }));
     manifest.method.set_codec(ternary(200));
     manifest.combine = Combine::EncodedMean(EncodedMean { codec: ternary(336), pieces: 4 });
-    let mut extensions = manifest.extensions();
-    (extensions.seats, extensions.fast_voters) = (Some(4), true);
-    extensions.timed_rounds = Some(TimedRounds::new(Span::seconds(20), 1));
-    extensions.fast_rounds = Some(FastRounds::new(ternary(768), ternary(768), Span::seconds(10)));
-    manifest.set_extensions(extensions);
+    (manifest.seats, manifest.fast_voters) = (Some(4), true);
+    manifest.timed_rounds = Some(TimedRounds::new(Span::seconds(20), 1));
+    manifest.fast_rounds = Some(FastRounds::new(ternary(768), ternary(768), Span::seconds(10)));
     setup.faults.extend(
         crash.map(|second| (at(1000 * second), Fault::Crash { peer: FAST[0], outputs: 0, down: None })),
     );
@@ -90,9 +88,7 @@ fn fast_lines_are_elected_and_carry_finer_updates_for_all() {
 #[test]
 fn fast_links_that_join_as_reserves_are_elected() {
     let mut setup = setup(1, "candidate", None);
-    let mut extensions = setup.manifest.extensions();
-    (extensions.reserves, setup.manifest.max_contributors) = (true, 8);
-    setup.manifest.set_extensions(extensions);
+    (setup.manifest.reserves, setup.manifest.max_contributors) = (true, 8);
     FAST.iter().for_each(|peer| setup.peers[*peer].start = at(100_000));
     let mut world = world(setup);
     assert!(until(&mut world, 1_200_000, |world| voters(world) == FAST), "{}", report(&world));

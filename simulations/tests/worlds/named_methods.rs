@@ -90,10 +90,7 @@ fn every_name_gives_the_hyperparameters_of_its_preset() {
 fn a_named_method_is_planned_for_its_links_and_is_open_only_with_liars_or_rules() {
     let invited = manifest(BY_NAME, &[]);
     assert!(invited.admission != Admission::Open && invited.features().timed_rounds.is_some());
-    assert_eq!(
-        invited.extensions().planned_link.map(|link| (link.up, link.down)),
-        Some((125_000, 2_000_000))
-    );
+    assert_eq!(invited.planned_link.map(|link| (link.up, link.down)), Some((125_000, 2_000_000)));
     for value in [("peers.1.lie", "zeros"), ("session.rules", "7")] {
         assert!(manifest(BY_NAME, &[value]).features().spot_checks, "{value:?}");
     }
@@ -118,7 +115,7 @@ fn the_planner_sees_a_value_in_the_session_table_as_it_sees_an_option() {
     );
     let scaled =
         manifest(TINY, &[("method", "muloco"), ("forecast", "false"), ("session.slowest_link", "1000")]);
-    assert_eq!(scaled.extensions().planned_link.map(|link| (link.up, link.down)), Some((20_000, 100_000)));
+    assert_eq!(scaled.planned_link.map(|link| (link.up, link.down)), Some((20_000, 100_000)));
 }
 
 #[test]
@@ -152,7 +149,7 @@ fn auto_is_the_default_of_new_unless_that_does_not_fit() {
         assert_eq!(with(choice), with(name), "{values:?}");
     };
     let planned = manifest(TINY, &[("method", "auto")]);
-    assert!(matches!(planned.method.codec(), Some(Codec::Ternary(_))) && planned.features().outer_gain);
+    assert!(matches!(planned.method.codec(), Some(Codec::Ternary(_))) && planned.outer_gain);
     // Older rules have no such defaults, and take the model's preset.
     let older = ("session.rules", "6");
     is(TINY, &[older], "auto", "tern-loco");

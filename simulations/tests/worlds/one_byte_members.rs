@@ -22,9 +22,7 @@ fn setup(method: &str, millis: &[u64]) -> Setup {
     let mut setup = Scenario::parse(&text).unwrap().plan().unwrap().setup;
     let tokens = STEPS * step_tokens(&setup);
     (setup.manifest.stop_at, setup.manifest.training.budget_tokens) = (Some(tokens), tokens);
-    let mut extensions = setup.manifest.extensions();
-    extensions.min_members = millis.len() as u16;
-    setup.manifest.set_extensions(extensions);
+    setup.manifest.min_members = millis.len() as u16;
     setup
 }
 

@@ -40,7 +40,7 @@ pub fn for_session(
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let features = manifest.features();
     let (dataset, is_old) = (
-        Dataset::new(&others, columns, reads)?.under(features).holding_out(manifest.extensions().validation),
+        Dataset::new(&others, columns, reads)?.under(features).holding_out(manifest.validation),
         !features.token_datasets,
     );
     let Prepared { mut files, summary } =

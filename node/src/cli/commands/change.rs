@@ -100,7 +100,7 @@ impl LearningRate {
                 return Err(CommandError::Usage(what.into()));
             }
             LearningRate::Peak(peak) => {
-                if let Some(most) = manifest.extensions().rate_scaling {
+                if let Some(most) = manifest.rate_scaling {
                     output.note(&format!(
                         "note: this session multiplies its learning rate by the number of peers, up to {most} times"
                     ));

@@ -124,7 +124,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     }
     let alone = match (data, manifest.data.schema().filter(|_| manifest.data.is_private())) {
         (Data::Rows(table), Some(schema)) => Some(
-            train_alone(manifest.model, schema, manifest.extensions().class_shares, table)
+            train_alone(manifest.model, schema, manifest.class_shares.clone(), table)
                 .map_err(NodeError::from)?,
         ),
         _ => None,
@@ -322,7 +322,7 @@ pub(crate) fn predictor(
         output.note(&format!("warning: {OVERSAMPLED}"));
     }
     let predictor = Predictor::new(evaluator(offline, &offline.state, threads, ROWS)?, schema);
-    Ok(predictor.deciding_by(manifest.extensions().class_shares))
+    Ok(predictor.deciding_by(manifest.class_shares.clone()))
 }
 
 /// What `balanced` in a schema means for the predictions.

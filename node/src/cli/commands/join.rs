@@ -168,7 +168,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     if options.terms.show_terms {
         return terms::show(&own, &manifest, &options.terms, options.privacy.budget(), output);
     }
-    let recipe = manifest.manifest().extensions().recipe.filter(|_| config.contribute && !options.script);
+    let recipe = manifest.manifest().recipe.as_ref().filter(|_| config.contribute && !options.script);
     if options.base.is_some() && !original::is_needed(manifest.manifest()) && recipe.is_none() {
         return Err(CommandError::Usage(
             "--base applies only to a session that begins with a pretrained model's weights".into(),

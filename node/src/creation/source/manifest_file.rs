@@ -65,20 +65,9 @@ impl ManifestFile {
         self.fields.get("extensions").is_some_and(|extensions| extensions.get("class_shares").is_some())
     }
 
-    /// The extensions that the file lists.
-    pub(crate) fn extension_names(&self) -> Vec<String> {
-        self.fields
-            .get("extensions")
-            .and_then(Value::as_table)
-            .into_iter()
-            .flat_map(Table::keys)
-            .cloned()
-            .collect()
-    }
-
-    /// Whether the file sets the extension `recovery` to false. A file that does not mention it gets it.
-    pub(crate) fn declines_recovery(&self) -> bool {
-        self.fields.get("extensions").and_then(|all| all.get("recovery")?.get("value")?.as_bool())
+    /// Whether the file sets the extension `invited_readers` to false. A file that does not mention it gets it.
+    pub(crate) fn is_public(&self) -> bool {
+        self.fields.get("extensions").and_then(|all| all.get("invited_readers")?.get("value")?.as_bool())
             == Some(false)
     }
 
@@ -109,6 +98,14 @@ impl ManifestFile {
         // The name on the command line overrides the one in the file.
         let mut manifest =
             Manifest { name: request.name.clone(), ..self.parse(request, &data, seed, creator.signer)? };
+        if manifest.rules < EXTENSIBLE_RULES {
+            creator.output.note(&format!(
+                "note: {} names rules {}, but every new session has rules {EXTENSIBLE_RULES}",
+                self.path.display(),
+                manifest.rules
+            ));
+            manifest = manifest.with_current_rules();
+        }
         if manifest.model.is_external() {
             return Err(wrong(
                 &self.path,
@@ -139,12 +136,7 @@ impl ManifestFile {
                 done => done?,
             };
         }
-        if !self.has("data") && manifest.data.is_private() {
-            manifest.rules = manifest.rules.max(config::rules_for(&manifest));
-        }
-        if request.has_recovery() {
-            manifest.keep_steps();
-        }
+        manifest.keep_steps();
         check_data(&manifest, &data, tokenizer)?;
         if !manifest.origin.is_seed() {
             return Err(wrong(
@@ -153,14 +145,7 @@ impl ManifestFile {
             ));
         }
         let files = SessionFiles { data, tokenizer: self.tokenizer.clone(), ..SessionFiles::default() };
-        let draft = Draft::new(manifest, None, files).map_err(|error| wrong(&self.path, error))?;
-        match request.rules.filter(|rules| *rules != draft.manifest.rules) {
-            Some(rules) => Err(CommandError::Usage(format!(
-                "--rules is {rules}, but this session needs {}",
-                draft.manifest.rules
-            ))),
-            None => Ok(draft),
-        }
+        Draft::new(manifest, None, files).map_err(|error| wrong(&self.path, error))
     }
 
     /// The dataset's files, converted to plain text or to shards unless the manifest lists them unconverted.
@@ -201,7 +186,7 @@ impl ManifestFile {
         let (mut fields, key) = (self.fields.clone(), Value::String(signer.key().to_string()));
         let one = |name: &str, value: Value| Value::Table(Table::from_iter([(name.to_owned(), value)]));
         fields.entry("name").or_insert_with(|| request.name.clone().into());
-        fields.entry("rules").or_insert_with(|| request.rules.unwrap_or(EXTENSIBLE_RULES).into());
+        fields.entry("rules").or_insert_with(|| EXTENSIBLE_RULES.into());
         fields.entry("committee").or_insert_with(|| one("elected", one("founder", key.clone())));
         fields.entry("admission").or_insert_with(|| one("invitation", one("issuer", key)));
         let seed = fields.entry("seed").or_insert_with(|| Hash(seed).to_string().into());

@@ -72,7 +72,7 @@ pub(in crate::creation) fn pretrained(
     let texts = texts::for_model(&mut weights, model, request, creator.scratch)?;
     let mut preset = weights.preset(texts.prepared.summary.has_conversations(), creator.output)?;
     // One long sample lengthens every row, and must not change the number of steps. A site's lengths stay secret.
-    if request.has_newest_rules() && !request.sites.are_private {
+    if !request.sites.are_private {
         preset.training.batch =
             texts.prepared.summary.rows_for(preset.training.batch, preset.model.context() as usize);
     }
@@ -83,10 +83,8 @@ pub(in crate::creation) fn pretrained(
     let start =
         Start { preset, columns: &model.text.columns, tokenizer, parameters, files, prepared: Some(texts) };
     let mut draft = draft(start, request, seed, creator)?;
-    let mut extensions = draft.manifest.extensions();
-    extensions.imported_adapters = model.adapter.is_some();
-    extensions.hub_model = Name::pinned_model(&model.folder).filter(|_| request.has_newest_rules());
-    draft.manifest.set_extensions(extensions);
+    draft.manifest.imported_adapters = model.adapter.is_some();
+    draft.manifest.hub_model = Name::pinned_model(&model.folder);
     Ok(draft)
 }
 
@@ -118,7 +116,7 @@ fn draft(
     let (data, tokens) = list(&config, files.companions.is_some(), request, seed, output)?;
     let is_open_ended = request.overrides.budget_tokens.is_none();
     let is_new_on_shared_text = !is_tuned && config.preset.model.is_of_texts() && !data.is_private();
-    if is_new_on_shared_text && is_open_ended && request.has_newest_rules() {
+    if is_new_on_shared_text && is_open_ended {
         config.preset.training.budget_tokens = default_tokens(&config.preset.model, Some(tokens));
     }
     let epochs = request.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
@@ -152,17 +150,13 @@ fn draft(
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;
     }
-    let mut extensions = draft.manifest.extensions();
-    extensions.validation = held_out;
-    draft.manifest.set_extensions(extensions);
-    if is_tuned && request.has_newest_rules() {
+    draft.manifest.validation = held_out;
+    if is_tuned {
         add_copies(&mut draft.manifest, creator.scratch)?;
     }
-    if request.sites.are_private && request.has_newest_rules() {
+    if request.sites.are_private {
         let samples = tokens / u64::from(request.peers.count()) / u64::from(draft.manifest.model.context());
-        let mut extensions = draft.manifest.extensions();
-        extensions.max_site_weight = Some(request.max_site_weight(samples));
-        draft.manifest.set_extensions(extensions);
+        draft.manifest.max_site_weight = Some(request.max_site_weight(samples));
         if epochs.is_some() {
             let expected = tokens / u64::from(draft.manifest.model.context());
             crate::creation::epochs::pool(&mut draft.manifest, expected, request, output);

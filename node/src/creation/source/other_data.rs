@@ -49,10 +49,8 @@ pub(super) fn replace(
     }
     let listed = config::list_data_as(&files, tokenizer.as_ref(), &inherited.model, inherited.seed);
     inherited.data = listed.map_err(|error| texts::with_given_name(error, &files, &request.data))?;
-    let mut extensions = inherited.extensions();
-    extensions.validation = held_out;
-    extensions.hub_datasets = Some(request.hub_datasets.clone()).filter(|names| !names.is_empty());
-    inherited.set_extensions(extensions);
+    inherited.validation = held_out;
+    inherited.hub_datasets = Some(request.hub_datasets.clone()).filter(|names| !names.is_empty());
     Ok((files, if summary.has_prompts() { tuning::INSTRUCTION_EPOCHS } else { tuning::EPOCHS }))
 }
 

@@ -15,7 +15,6 @@ use super::model::LASTING_RATE;
 use super::other_data;
 use super::texts::TextOptions;
 use crate::creation::request::{Created, Creator, Request, Voters};
-use crate::creation::successor::Continuation;
 use crate::creation::{hub, successor};
 use crate::error::CommandError;
 use crate::states::earlier::{Earlier, state_at};
@@ -111,10 +110,8 @@ impl Parent {
                 .note("note: unlike its parent, this session needs an invitation; --open lets anybody join");
         }
         let mut inherited = successor::as_changed(&parent)?;
-        let mut extensions = inherited.extensions();
-        extensions.seats = request.seats.or(extensions.seats);
-        extensions.planned_link = planned_link(&inherited, request.peers);
-        inherited.set_extensions(extensions);
+        inherited.seats = request.seats.or(inherited.seats);
+        inherited.planned_link = planned_link(&inherited, request.peers);
         if let Some(up) = request.peers.peer_up.and_then(Rate::limit) {
             inherited.slowest_link = inherited.slowest_link.min(up.div_ceil(2));
         }
@@ -145,12 +142,7 @@ impl Parent {
         if request.is_forever || (outlasts_schedule && *final_share == 0.0) {
             *final_share = final_share.max(LASTING_RATE);
         }
-        let terms = Continuation {
-            rules: request.rules,
-            has_recovery: request.has_recovery(),
-            starts_epoch: has_other_data,
-        };
-        let session = successor::create_under(&parent, &inherited, &options, terms, signer)?;
+        let session = successor::create_under(&parent, &inherited, &options, has_other_data, signer)?;
         warn_of_budget(session.manifest.manifest(), output);
         Ok(Created {
             session,
@@ -186,7 +178,7 @@ fn add_epochs(
 ) -> Result<u64, CommandError> {
     let samples = match inherited.data.held() {
         Held::ByAll { samples_per_epoch, .. } => samples_per_epoch,
-        Held::ByEach { .. } => inherited.extensions().epoch_samples.ok_or_else(|| {
+        Held::ByEach { .. } => inherited.epoch_samples.ok_or_else(|| {
             CommandError::Usage(format!(
                 "--epochs cannot be used here: {} has not recorded how much data its sites have. Give the total tokens with \
                  --stop-at; {counted} are counted",
@@ -206,7 +198,7 @@ fn add_epochs(
 /// The parent's planned link, with the bandwidths that were given for the `peers`. An unlimited uplink needs none.
 fn planned_link(parent: &Manifest, mut peers: ExpectedPeers) -> Option<PlannedLink> {
     const UNLIMITED: u64 = 1 << 40;
-    let inherited = parent.extensions().planned_link;
+    let inherited = parent.planned_link;
     if peers.peer_up.or(peers.peer_down).is_none() || !parent.model.is_of_texts() || parent.data.is_private()
     {
         return inherited;

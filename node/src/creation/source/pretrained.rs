@@ -193,11 +193,10 @@ pub(crate) fn warn_of_adapter(model: &Path, output: Output) {
 pub(super) fn add_copies(manifest: &mut Manifest, scratch: &Path) -> Result<(), CommandError> {
     let path = scratch.join(COPIES);
     if path.is_file() {
-        let (file, mut extensions) = (list_file(&path)?, manifest.extensions());
+        let file = list_file(&path)?;
         let renamed = scratch.join(file.root.to_string());
         std::fs::rename(&path, renamed).map_err(|source| CommandError::File { path, source })?;
-        extensions.copied_files = Some(file);
-        manifest.set_extensions(extensions);
+        manifest.copied_files = Some(file);
     }
     Ok(())
 }

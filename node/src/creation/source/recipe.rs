@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use driftless_compute::huggingface::{self, HuggingFaceError, Quantization};
-use driftless_protocol::agreed::manifest::{Extensions, Recipe};
+use driftless_protocol::agreed::manifest::{Manifest, Recipe};
 use driftless_runtime::engine::device::Device;
 use serde::Deserialize;
 
@@ -51,11 +51,7 @@ fn suits(model: &Pretrained, settings: &Path, request: &Request) -> bool {
     let is_unsupported =
         matches!(huggingface::read_shape(settings), Err(HuggingFaceError::Unsupported { .. }));
     let has_epochs = request.overrides.budget_tokens.is_none() && !request.is_forever;
-    is_unsupported
-        && has_epochs
-        && model.text.tokenizer.is_none()
-        && request.has_newest_rules()
-        && !request.data.is_empty()
+    is_unsupported && has_epochs && model.text.tokenizer.is_none() && !request.data.is_empty()
 }
 
 /// Turns the request for an unsupported model into one for the package's trainer. Any other stays as it is.
@@ -132,7 +128,7 @@ impl Prepared {
     /// Sets the manifest's extensions, and moves the tokens of a shared dataset to the `scratch` folder.
     pub(super) fn extend(
         &self,
-        extensions: &mut Extensions,
+        manifest: &mut Manifest,
         is_private: bool,
         scratch: &Path,
     ) -> Result<(), CommandError> {
@@ -143,7 +139,7 @@ impl Prepared {
             std::fs::rename(&path, scratch.join(file.root.to_string())).map_err(files::failed(&path))?;
             recipe.samples = Some(file);
         }
-        (extensions.recipe, extensions.hub_model) = (Some(recipe), Name::pinned_model(&self.inputs.model));
+        (manifest.recipe, manifest.hub_model) = (Some(recipe), Name::pinned_model(&self.inputs.model));
         Ok(())
     }
 }

@@ -32,7 +32,6 @@ pub(crate) enum Scope {
     Planner,
     Seats,
     Seed,
-    Rules,
 }
 
 impl Scope {
@@ -79,8 +78,8 @@ impl Scope {
             ),
             Scope::TextColumns => (is_text, "to a language model without --manifest"),
             Scope::Validation => (
-                is_new && (is_text || matches!(source, Script(_))) && request.has_newest_rules(),
-                "to a new session of a language model, without --manifest and --rules",
+                is_new && (is_text || matches!(source, Script(_))),
+                "to a new session of a language model, without --manifest",
             ),
             Scope::Schema => (
                 makes_schema,
@@ -95,8 +94,8 @@ impl Scope {
                 "to a new table with --private, or with --tensors",
             ),
             Scope::Members => (
-                Scope::Sites.of(request).0 || is_new && request.has_newest_rules(),
-                "to a new session without --manifest and --rules, or to a new table with --private",
+                Scope::Sites.of(request).0 || is_new,
+                "to a new session without --manifest, or to a new table with --private",
             ),
             Scope::Epochs => (
                 has_flags && (is_text || !matches!(source, Untrained(_))),
@@ -123,13 +122,12 @@ impl Scope {
                     (None, Parent(parent)) => matches!(parent.manifest.committee, Committee::Elected { .. }),
                     (None, _) => true,
                 };
-                let applies = is_elected && request.has_newest_rules() && Scope::Planner.of(request).0;
-                (applies, "to elected voters, without --manifest, --rules and fedcompass")
+                let applies = is_elected && Scope::Planner.of(request).0;
+                (applies, "to elected voters, without --manifest and fedcompass")
             }
             Scope::Seed => {
                 (!matches!(source, Parent(_)) && !file_has("seed"), "to a session that has no seed yet")
             }
-            Scope::Rules => (!file_has("rules"), "if the manifest has no `rules`"),
         }
     }
 }

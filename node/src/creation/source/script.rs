@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use driftless_presets::{external, settings, sites};
-use driftless_protocol::agreed::manifest::{Data, Extensions, Manifest};
+use driftless_protocol::agreed::manifest::{Data, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
 use driftless_script::model_file::parse;
@@ -59,10 +59,10 @@ impl Script {
                 Data::Indexed { samples_per_epoch: samples, start_with: request.sites.minimum.unwrap_or(1) }
             }
         };
-        let is_averaged = outline(&config, &data).averages_statistics();
-        if statistics > 0 && (!is_averaged || request.privacy.is_some() || !request.has_newest_rules()) {
+        let is_averaged = config.outline(data.clone()).averages_statistics();
+        if statistics > 0 && (!is_averaged || request.privacy.is_some()) {
             creator.output.note(
-                "warning: with this method, aggregation, privacy budget or rules, buffers such as BatchNorm's statistics stay local, so \
+                "warning: with this method, aggregation or privacy budget, buffers such as BatchNorm's statistics stay local, so \
                  they differ between peers",
             );
             parameters.truncate(parameters.len() - std::mem::take(&mut statistics) as usize);
@@ -70,7 +70,7 @@ impl Script {
             config = self.config(request, parameters.len() as u64, false, creator)?;
         }
         // A fingerprint would confirm any guess of a buffer that was computed from private rows.
-        if !request.has_newest_rules() || request.sites.are_private {
+        if request.sites.are_private {
             table.constants.clear();
         }
         let table_path = creator.scratch.join("tensors.json");
@@ -79,19 +79,23 @@ impl Script {
             .and_then(|json| std::fs::write(&table_path, json));
         written.map_err(files::failed(&table_path))?;
 
-        let mut extensions = self.validation_settings(request)?;
-        extensions.statistics = statistics;
-        extensions.validation =
-            request.validation.as_ref().and_then(|given| given.extension(request.sites.are_private));
-        extensions.epoch_samples =
-            (request.sites.are_private && request.has_newest_rules()).then_some(samples);
+        let mut outline = Manifest {
+            statistics,
+            best_metric: self.best_metric.clone(),
+            maximize: self.maximize,
+            patience: self.patience(request)?,
+            validation: request
+                .validation
+                .as_ref()
+                .and_then(|given| given.extension(request.sites.are_private)),
+            epoch_samples: request.sites.are_private.then_some(samples),
+            ..config.outline(data)
+        };
         if let Some(recipe) = &self.recipe {
-            recipe.extend(&mut extensions, request.sites.are_private, creator.scratch)?;
+            recipe.extend(&mut outline, request.sites.are_private, creator.scratch)?;
         }
-        let mut outline = outline(&config, &data);
-        outline.set_extensions(extensions);
         sites::set_method(&mut outline, &request.requested(), self.corrects_drift);
-        let (extensions, added) = (outline.extensions(), outline.added_values());
+        let added = outline.added_values();
         if self.corrects_drift
             && outline.may_correct_drift()
             && parameters.len() as u64 - statistics > sites::MOST_CORRECTED
@@ -101,14 +105,13 @@ impl Script {
             );
         }
         parameters.splice(added.start..added.start, added.map(|_| 0.0));
-        (config.preset.model, config.preset.method) = (outline.model, outline.method);
         let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
-        let mut draft = SessionConfig { parameters: Some(parameters), ..config }
-            .draft_with(data, files, seed, extensions)?;
+        let mut draft =
+            SessionConfig { parameters: Some(parameters), ..config }.draft_from(outline, files, seed)?;
         draft.manifest = settings::decide(draft.manifest, &request.requested()).manifest;
         if !self.scales_rates {
             external::keep_rates(&mut draft.manifest);
-            if draft.manifest.extensions().tuned_for.is_none() {
+            if draft.manifest.tuned_for.is_none() {
                 creator.output.note(
                     "note: this kind of session keeps the learning rate even without --no-rate-scaling",
                 );
@@ -120,15 +123,12 @@ impl Script {
         Ok(draft)
     }
 
-    fn validation_settings(&self, request: &Request) -> Result<Extensions, CommandError> {
+    fn patience(&self, request: &Request) -> Result<u16, CommandError> {
         if self.patience.is_some() && request.privacy.is_some() {
             let reason = "--patience would stop by this site's validation data, which its privacy budget does not cover; leave it out";
             return Err(CommandError::Usage(reason.into()));
         }
-        let mut extensions = Extensions::default();
-        (extensions.best_metric, extensions.maximize) = (self.best_metric.clone(), self.maximize);
-        extensions.patience = self.patience.unwrap_or(0);
-        Ok(extensions)
+        Ok(self.patience.unwrap_or(0))
     }
 
     fn config(
@@ -186,12 +186,4 @@ fn pools_epochs(bytes: &[u8]) -> bool {
     SafeTensors::read_metadata(bytes).is_ok_and(|(_, header)| {
         header.metadata().iter().flatten().any(|(key, value)| key == "pooled_epochs" && value == "true")
     })
-}
-
-/// A manifest that shows how the session would merge its updates.
-fn outline(config: &SessionConfig, data: &Data) -> Manifest {
-    Manifest {
-        combine: config.combine,
-        ..config.preset.clone().manifest(config.committee.clone(), data.clone())
-    }
 }

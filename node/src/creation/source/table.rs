@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use driftless_presets::settings::{self, Start};
-use driftless_protocol::agreed::manifest::{Data, EXTENSIBLE_RULES, Manifest, Rows, STRICT_RULES, Schema};
+use driftless_protocol::agreed::manifest::{Data, Manifest, Rows, Schema};
 
 use super::default_model::default_model;
 use super::model::with_step_size;
@@ -36,20 +36,15 @@ impl TableModel {
         creator: Creator<'_>,
     ) -> Result<Draft, CommandError> {
         let (private, output) = (request.sites.are_private, creator.output);
-        let is_newest = request.has_newest_rules();
         let takes_bins = table_request(request, *budget).takes_bins(&self.wanted);
         let (mut reader, shares) =
             self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
-        let mut class_shares = None;
-        if is_newest {
-            *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
-            class_shares = balance(&mut reader.schema, shares, *budget, output);
-        }
+        *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
+        let class_shares = balance(&mut reader.schema, shares, *budget, output);
         let (samples, validated) =
             reader.open(&request.data).map(|data| (data.samples(), data.validation_samples()))?;
         // A tenth of the rows is for validation.
-        let per_site =
-            self.options.rows_per_site().filter(|_| private && is_newest).map(|rows| rows - rows / 10);
+        let per_site = self.options.rows_per_site().filter(|_| private).map(|rows| rows - rows / 10);
         let model = if self.is_default && private {
             let all_rows =
                 per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
@@ -94,12 +89,7 @@ impl TableModel {
         if request.epochs.is_some() {
             crate::creation::epochs::pool(&mut draft.manifest, samples, request, output);
         }
-        if class_shares.is_some() {
-            let mut extensions = draft.manifest.extensions();
-            extensions.class_shares = class_shares;
-            draft.manifest.set_extensions(extensions);
-            draft.manifest.rules = EXTENSIBLE_RULES;
-        }
+        draft.manifest.class_shares = class_shares;
         Ok(draft)
     }
 
@@ -117,7 +107,7 @@ impl TableModel {
         self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?;
         let rows = self.rows(request, private, reader.open(&request.data)?.samples(), true)?;
         let data = Data::Table { schema: reader.schema, rows };
-        Ok(Manifest { data, rules: manifest.rules.max(STRICT_RULES), ..manifest.clone() })
+        Ok(Manifest { data, ..manifest.clone() })
     }
 
     /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes.
@@ -181,7 +171,7 @@ fn balance(
     budget.is_none().then_some(shares)
 }
 
-/// The draft of a session on a table that was read under rules 6, with this seed.
+/// The draft of a session on a table , with this seed.
 pub(super) fn draft_with(
     config: SessionConfig,
     schema: Schema,
@@ -189,9 +179,7 @@ pub(super) fn draft_with(
     seed: [u8; 32],
 ) -> Result<Draft, TermsError> {
     let mut draft = config.draft(Data::Table { schema, rows }, SessionFiles::default(), seed)?;
-    let manifest = &mut draft.manifest;
-    manifest.clip = tables::update_clip(manifest);
-    manifest.rules = manifest.needed_rules().max(STRICT_RULES);
+    draft.manifest.clip = tables::update_clip(&draft.manifest);
     Ok(draft)
 }
 
@@ -210,7 +198,7 @@ pub(super) fn shared(
 
 /// The part of a request that a table's defaults depend on.
 fn table_request(request: &Request, budget: Option<Budget>) -> TableRequest {
-    let mut table = TableRequest::new(request.overrides, request.sites.are_private, request.rules);
+    let mut table = TableRequest::new(request.overrides, request.sites.are_private);
     table.min_sites = request.sites.minimum.unwrap_or(1);
     table.privacy = budget.map(|Budget { unit, terms, is_clip_open, .. }| match unit {
         Unit::Site => Privacy::Site,

@@ -12,7 +12,7 @@ use super::pretrained::{Pretrained, Weights};
 use crate::creation::config::{self, SessionConfig, TermsError};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::request::{Creator, Request};
-use crate::creation::validation::{self, Validation};
+use crate::creation::validation::{self};
 use crate::error::CommandError;
 
 /// How a language model's dataset is read.
@@ -36,12 +36,8 @@ pub(super) fn prepare(
     scratch: &Path,
 ) -> Result<Texts, CommandError> {
     let dataset = Dataset::new(&request.data, columns, reads)?;
-    let of_older_rules = (!request.has_newest_rules()).then_some(&Validation::LastTenth);
-    let (dataset, held_out) = validation::apply(
-        dataset,
-        request.validation.as_ref().or(of_older_rules),
-        request.sites.are_private,
-    )?;
+    let (dataset, held_out) =
+        validation::apply(dataset, request.validation.as_ref(), request.sites.are_private)?;
     Ok(Texts { prepared: dataset.prepare(scratch)?, held_out })
 }
 

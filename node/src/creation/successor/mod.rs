@@ -15,8 +15,8 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, EXTENSIBLE_RULES, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent,
-    Preset, SignedManifest,
+    Admission, DataFile, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, Preset,
+    SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
@@ -24,7 +24,7 @@ use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
 
 use crate::creation::config::{
-    NewSession, Overrides, TermsError, clip_for, list_file, random_seed, refuse_open_median, rules_for,
+    NewSession, Overrides, TermsError, clip_for, list_file, random_seed, refuse_open_median,
 };
 use driftless_runtime::offline::verify::{Problem, Step, charter_of, credit, verify};
 use driftless_runtime::offline::{Offline, OfflineError};
@@ -152,13 +152,7 @@ pub fn create(
     options: &SuccessionOptions,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
-    create_under(
-        parent,
-        &as_changed(parent)?,
-        options,
-        Continuation { has_recovery: true, ..Default::default() },
-        creator,
-    )
+    create_under(parent, &as_changed(parent)?, options, false, creator)
 }
 
 /// The parent's manifest with its owner's changes, and without an owner.
@@ -172,9 +166,7 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
             training: manifest.training.clone(),
         };
         manifest.method = Overrides { period: Some(period), ..Overrides::default() }.apply(preset)?.method;
-        let mut extensions = manifest.extensions();
-        extensions.timed_rounds = None;
-        manifest.set_extensions(extensions);
+        manifest.timed_rounds = None;
     }
     let training = &mut manifest.training;
     training.budget_tokens = charter.moved_end(control).unwrap_or(training.budget_tokens);
@@ -183,10 +175,8 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
         *learning_rate *= control.rate_factor();
     }
     // The end is a number of tokens from here on.
-    let mut extensions = manifest.extensions();
-    extensions.pooled_epochs = false;
-    extensions.epoch_samples = charter.pooled_epoch(control).or(extensions.epoch_samples);
-    manifest.set_extensions(extensions);
+    manifest.pooled_epochs = false;
+    manifest.epoch_samples = charter.pooled_epoch(control).or(manifest.epoch_samples);
     manifest.set_owner(None);
     Ok(manifest)
 }
@@ -200,22 +190,13 @@ pub(crate) fn inherit_credit(parent: &SessionFolder, own: &SessionFolder) -> Res
     Ok(store::credit::write(own, credit)?)
 }
 
-/// The choices of `new` beside the [`SuccessionOptions`].
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Continuation {
-    /// Without them, the newest that can read the parent's dataset apply.
-    pub rules: Option<u32>,
-    pub has_recovery: bool,
-    /// Whether the position moves on to the start of an epoch, so that one epoch covers all of a new dataset.
-    pub starts_epoch: bool,
-}
-
-/// [`create`] with the `inherited` settings and dataset.
+/// [`create`] with the `inherited` settings and dataset. With `starts_epoch`, the position moves on to the start of an epoch, so that
+/// one epoch covers all of a new dataset.
 pub(crate) fn create_under(
     parent: &Offline,
     inherited: &Manifest,
     options: &SuccessionOptions,
-    Continuation { rules, has_recovery, starts_epoch }: Continuation,
+    starts_epoch: bool,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
     let session = parent.charter.session;
@@ -250,37 +231,21 @@ pub(crate) fn create_under(
         pacing: options.pacing.unwrap_or(inherited.pacing),
         stop_at: stop_at(session, inherited, options, origin.tokens)?,
         clip,
-        ..inherited.clone()
+        ..inherited.clone().with_current_rules()
     };
     let (companions, base) = (inherited.origin.companions().cloned(), inherited.origin.base().cloned());
-    manifest.set_origin(Origin::Session(origin).with_files(companions, base));
+    manifest.origin = Origin::Session(origin).with_files(companions, base);
     refuse_open_median(&manifest)?;
-    // The rules also determine how the dataset is stored and how a table is split, which is inherited.
-    if inherited.data.schema().is_none() && !parent.charter.features.token_datasets {
-        manifest.rules = rules_for(&manifest);
-    }
-    let mut extensions = manifest.extensions();
     // These rounds were planned for the parent's settings.
-    extensions
-        .fast_rounds
-        .take_if(|_| manifest.method != inherited.method || manifest.combine != inherited.combine);
-    extensions.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
+    if manifest.method != inherited.method || manifest.combine != inherited.combine {
+        manifest.fast_rounds = None;
+    }
+    manifest.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
     // The parent has begun already.
-    (extensions.min_members, extensions.imported_adapters) = (0, false);
-    let readers = [&mut extensions.invited_readers, &mut extensions.revocable_readers].map(std::mem::take);
-    manifest.set_extensions(extensions);
-    let mut under_new_rules = Manifest { rules: rules.unwrap_or(EXTENSIBLE_RULES), ..manifest.clone() };
-    derive_extensions(&mut under_new_rules);
-    manifest.set_extensions(under_new_rules.extensions());
-    let mut manifest = manifest.with_rules(rules)?;
-    let owner = manifest.features().extensions.then(|| creator.key());
-    let mut extensions = manifest.extensions();
-    (extensions.owner, extensions.recovery) = (owner, has_recovery && owner.is_some());
-    [extensions.invited_readers, extensions.revocable_readers] = readers.map(|had| had && owner.is_some());
-    manifest.set_extensions(extensions);
-    // With the same access as before, the members of an earlier release can stay.
-    let changes_access = inherited.admission == Admission::Open || parent.charter.is_closed();
-    super::disclosure::restrict_readers(&mut manifest, changes_access && has_recovery);
+    (manifest.min_members, manifest.imported_adapters) = (0, false);
+    derive_extensions(&mut manifest);
+    manifest.set_owner(Some(creator.key()));
+    super::disclosure::restrict_readers(&mut manifest, true);
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(NewSession { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

@@ -98,16 +98,7 @@ fn the_configuration_is_inherited_unless_overridden() {
     assert_eq!((manifest.model, &manifest.method), (before.model, &before.method));
     assert_eq!((&manifest.training, &manifest.data), (&before.training, &before.data));
     assert_eq!((manifest.seed, manifest.stop_at), (before.seed, None));
-    let parent = parent_of(&run).unwrap();
-    let older = create_under(
-        &parent,
-        &as_changed(&parent).unwrap(),
-        &options(),
-        Continuation { rules: Some(6), has_recovery: true, starts_epoch: false },
-        &creator(),
-    )
-    .unwrap();
-    assert_eq!((before.rules, manifest.rules, older.manifest.manifest().rules), (4, 7, 6));
+    assert_eq!((before.rules, manifest.rules), (4, 7));
     let overrides = Overrides { period: Some(3), budget_tokens: Some(1000), ..Overrides::default() };
     let stop_at = Some(1 << 20);
     let created = create(&run, &SuccessionOptions { overrides, stop_at, ..options() }).unwrap();
@@ -120,74 +111,39 @@ fn the_configuration_is_inherited_unless_overridden() {
     );
 }
 
-/// A new extension fails this test until it is listed here.
 #[test]
-fn every_field_of_the_manifest_is_inherited_or_has_a_reason_not_to_be() {
+fn the_settings_are_inherited_and_the_creator_is_the_owner() {
     let run = Run::of(2);
     let (parent, mut before) = (parent_of(&run).unwrap(), run.charter.manifest.clone());
     (before.rules, before.stop_at, before.snapshot_every, before.slowest_link) =
         (7, Some(1 << 20), 77, 77_777);
     (before.init_scale, before.max_lag, before.max_contributors) = (0.5, 3, 7);
     before.clip = clip_for(&before.committee, before.admission, &before.method);
-    let inherited = serde_json::json!({
-        "nonce": Hash::of(b"nonce"), "repeatable": true, "cooldown": 0.5, "beta1": 0.5, "beta2": 0.75, "rate_scaling": 3,
-        "tuned_for": 4, "max_site_weight": 9, "muon_momentum": 0.5, "lookahead": 1.5, "crowd_warmup": 0.5, "max_retuning": 1.5, "keeps_steps": true, "reserves": true, "hub_datasets": ["hf://datasets/a/b@c"],
-    });
-    before.set_extensions(serde_json::from_value(inherited.clone()).unwrap());
+    let before = Manifest {
+        nonce: Some(Hash::of(b"nonce")),
+        repeatable: true,
+        cooldown: Some(0.5),
+        beta1: Some(0.5),
+        beta2: Some(0.75),
+        rate_scaling: Some(3),
+        tuned_for: Some(4),
+        max_site_weight: Some(9),
+        muon_momentum: Some(0.5),
+        lookahead: Some(1.5),
+        crowd_warmup: Some(0.5),
+        max_retuning: Some(1.5),
+        keeps_steps: true,
+        reserves: true,
+        hub_datasets: Some(vec!["hf://datasets/a/b@c".into()]),
+        ..before
+    };
     let same_access =
         SuccessionOptions { committee: before.committee.clone(), admission: before.admission, ..options() };
-    let after = create_under(
-        &parent,
-        &before,
-        &same_access,
-        Continuation { has_recovery: true, ..Default::default() },
-        &creator(),
-    )
-    .unwrap()
-    .manifest
-    .manifest()
-    .clone();
-    let Manifest { name, genesis, origin, .. } = before.clone();
-    assert_eq!(Manifest { name, genesis, origin, ..after.clone() }, before);
-
-    // The creator owns the new session, which waits for nobody and has a fixed end.
-    let own = ["owner", "recovery", "min_members", "pooled_epochs"];
-    // These need another model, dataset, committee or method than this session's, and are copied with them.
-    let unused = [
-        "outer_gain",
-        "full_work",
-        "planned_link",
-        "invited_readers",
-        "revocable_readers",
-        "class_shares",
-        "statistics",
-        "wide_statistics",
-        "flexible_steps",
-        "copied_files",
-        "validation",
-        "bounded_gradients",
-        "hub_model",
-        "imported_adapters",
-        "recipe",
-        "drift_correction",
-        "best_metric",
-        "maximize",
-        "patience",
-        "forwarding",
-        "timed_rounds",
-        "epoch_samples",
-        "seats",
-        "fast_voters",
-        "fast_rounds",
-    ];
-    for (field, value) in serde_json::json!(after.extensions()).as_object().unwrap() {
-        let is_exempt = own.iter().chain(&unused).any(|name| name == field);
-        assert!(
-            is_exempt || inherited.get(field) == Some(value),
-            "decide whether a successor inherits {field}"
-        );
-    }
-    assert!(after.features().recovery && after.features().owner == Some(creator().key()));
+    let after =
+        create_under(&parent, &before, &same_access, false, &creator()).unwrap().manifest.manifest().clone();
+    let Manifest { name, genesis, origin, .. } = after.clone();
+    let owner = Some(creator().key());
+    assert_eq!(after, Manifest { name, genesis, origin, owner, recovery: true, ..before });
 }
 
 /// These methods have no clipping, which other open sessions apply to updates.

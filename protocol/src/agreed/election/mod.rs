@@ -81,8 +81,8 @@ pub(crate) fn elect(charter: &Charter, control: &mut ControlPage, items: &[Item]
     if has_recovery && !ends_round && control.seats.len() == 1 && !control.attendance[0].vacant {
         return false;
     }
-    let have_turned = turn_seats(control, has_quick_seats, charter.features.seats)
-        || ends_round && charter.features.fast_voters && seat_faster(control);
+    let have_turned = turn_seats(control, has_quick_seats, charter.manifest.max_seats())
+        || ends_round && charter.manifest.fast_voters && seat_faster(control);
     charter.owner(control).is_some_and(|owner| has_recovery && fall_back(control, owner)) || have_turned
 }
 
@@ -232,7 +232,7 @@ fn remove(control: &mut ControlPage, seat: usize) {
 /// The key that may sign the reset in this block, as far as the block shows by itself.
 fn resetter_in(charter: &Charter, block: &Block) -> Option<PeerKey> {
     let Committee::Elected { founder } = charter.manifest.committee else { return None };
-    let Some(first) = charter.features.owner.filter(|_| charter.features.recovery) else {
+    let Some(first) = charter.manifest.owner.filter(|_| charter.features.recovery) else {
         return Some(founder);
     };
     change_requests(&block.items).try_fold(first, |owner, request| match request.content.change {

@@ -268,8 +268,8 @@ impl Manifest {
     }
 
     fn check_origin(&self) -> Result<(), ManifestError> {
-        let (companions, copies) = (self.origin.companions(), self.extensions().copied_files);
-        companions.into_iter().chain(self.origin.base()).chain(&copies).try_for_each(check_file)?;
+        let (companions, copies) = (self.origin.companions(), self.copied_files.as_ref());
+        companions.into_iter().chain(self.origin.base()).chain(copies).try_for_each(check_file)?;
         let allowed = "omitted without origin.model.companions";
         need(copies.is_none() || companions.is_some(), "extensions.copied_files", "set", allowed)?;
         let is_adapted = self.model.language().is_some_and(|model| model.adapters.is_some());
@@ -277,7 +277,7 @@ impl Manifest {
         let which = "set when LoRA adapters are trained, and omitted otherwise";
         need(is_adapted == has_base, "origin.model.base", has_base, which)?;
         let pages = self.origin.pages().len();
-        let is_imported = self.extensions().imported_adapters;
+        let is_imported = self.imported_adapters;
         let has_pages = is_adapted && self.origin.parent().is_none();
         need(
             !is_imported || has_pages,

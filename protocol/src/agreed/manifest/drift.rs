@@ -14,7 +14,7 @@ impl Manifest {
     /// The places of the gradients, if the session has them.
     #[doc(hidden)]
     pub fn gradients(&self) -> Option<Range<usize>> {
-        let trained = self.extensions().drift_correction?.min(self.model.parameters()) as usize;
+        let trained = self.drift_correction?.min(self.model.parameters()) as usize;
         let start = trained.next_multiple_of(BLOCK);
         Some(start..start + trained)
     }
@@ -23,13 +23,13 @@ impl Manifest {
     #[doc(hidden)]
     pub fn added_values(&self) -> Range<usize> {
         // Voters cannot measure masked gradients, so each site adds its gradient's length, and whether it has bounded that.
-        let lengths = if self.extensions().bounded_gradients && self.is_masked() { 2 } else { 0 };
+        let lengths = if self.bounded_gradients && self.is_masked() { 2 } else { 0 };
         self.gradients().map_or(0..0, |gradients| gradients.len()..gradients.end + lengths)
     }
 
     /// The number of values before any gradients and statistics.
     pub(crate) fn weights(&self) -> u64 {
-        let trained = self.model.parameters().saturating_sub(self.extensions().statistics);
+        let trained = self.model.parameters().saturating_sub(self.statistics);
         self.gradients().map_or(trained, |gradients| gradients.start as u64)
     }
 
@@ -59,20 +59,15 @@ impl Manifest {
     pub(super) fn check_drift_correction(&self) -> Result<(), ManifestError> {
         let Some(gradients) = self.gradients() else {
             let allowed = "omitted without extensions.drift_correction";
-            return need(
-                !self.extensions().bounded_gradients,
-                "extensions.bounded_gradients",
-                "set",
-                allowed,
-            );
+            return need(!self.bounded_gradients, "extensions.bounded_gradients", "set", allowed);
         };
-        let (name, extensions) = ("extensions.drift_correction", self.extensions());
+        let name = "extensions.drift_correction";
         let is_whole = self.method.fragments() == 1 + u16::from(self.statistics_fragment().is_some());
-        let is_plain = !extensions.outer_gain && !extensions.full_work;
+        let is_plain = !self.outer_gain && !self.full_work;
         let allowed =
             "omitted, unless a private script has FedAvg's merge, one trained fragment and a dense codec";
         need(self.may_correct_drift() && is_whole && is_plain, name, "set", allowed)?;
-        let values = (self.added_values().end as u64).saturating_add(extensions.statistics);
+        let values = (self.added_values().end as u64).saturating_add(self.statistics);
         let fits = !gradients.is_empty() && values == self.model.parameters();
         need(fits, name, gradients.len(), "the number of the model's trained values")
     }

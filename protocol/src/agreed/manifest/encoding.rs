@@ -1,4 +1,4 @@
-//! The binary and serde forms of a manifest, which have its extensions as a field of their own.
+//! The stored layouts of a manifest. In binary and in TOML, its extensions are a list of named entries beside the fixed fields.
 //!
 //! On the wire the list follows the rules and precedes everything else. An extension can therefore announce a model, method
 //! or codec that an older release could not decode.
@@ -9,9 +9,10 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::fields::Extensions;
 use super::{
-    Admission, Data, DataFile, DeadlineBounds, EXTENSIBLE_RULES, Extensions, Manifest, Origin, Pacing,
-    Training, text,
+    Admission, Data, DataFile, DeadlineBounds, EXTENSIBLE_RULES, Manifest, Origin, Pacing, Preset, Training,
+    text,
 };
 use crate::agreed::committee::Committee;
 use crate::basics::identity::Hash;
@@ -23,63 +24,115 @@ use crate::model::Model;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Manifest", deny_unknown_fields)]
-pub(super) struct TextForm {
-    name: String,
+pub(super) struct Stored {
+    pub name: String,
     #[serde(default = "text::rules")]
-    rules: u32,
-    model: Model,
+    pub rules: u32,
+    pub model: Model,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tokenizer: Option<DataFile>,
+    pub tokenizer: Option<DataFile>,
     #[serde(with = "text::seed")]
-    seed: [u8; 32],
+    pub seed: [u8; 32],
     #[serde(default)]
-    genesis: Hash,
+    pub genesis: Hash,
     #[serde(default, skip_serializing_if = "Origin::is_seed")]
-    origin: Origin,
+    pub origin: Origin,
     #[serde(default = "text::init_scale")]
-    init_scale: f32,
-    method: Method,
-    training: Training,
+    pub init_scale: f32,
+    pub method: Method,
+    pub training: Training,
     #[serde(default)]
-    pacing: Pacing,
+    pub pacing: Pacing,
     #[serde(with = "text::CommitteeForm")]
-    committee: Committee,
-    admission: Admission,
-    data: Data,
+    pub committee: Committee,
+    pub admission: Admission,
+    pub data: Data,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "field::count")]
-    stop_at: Option<u64>,
+    pub stop_at: Option<u64>,
     #[serde(default)]
-    deadline: DeadlineBounds,
+    pub deadline: DeadlineBounds,
     #[serde(with = "text::span", default = "text::heartbeat")]
-    heartbeat: Span,
+    pub heartbeat: Span,
     #[serde(default = "text::max_lag")]
-    max_lag: u32,
+    pub max_lag: u32,
     #[serde(default = "text::max_contributors")]
-    max_contributors: u16,
+    pub max_contributors: u16,
     #[serde(default = "text::snapshot_every")]
-    snapshot_every: u32,
+    pub snapshot_every: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    clip: Option<Clip>,
+    pub clip: Option<Clip>,
     #[serde(default)]
-    combine: Combine,
+    pub combine: Combine,
     #[serde(default = "text::slowest_link", deserialize_with = "field::speed")]
-    slowest_link: u64,
+    pub slowest_link: u64,
     #[serde(default, with = "text::extensions", skip_serializing_if = "text::extensions::are_unused")]
-    extensions: Extensions,
+    pub extensions: Extensions,
 }
 
-/// Implements all forms from the order of the fields that follow the list of extensions, before and after the origin.
-macro_rules! forms {
-    ($($before:ident),*; origin; $($after:ident),*) => {
+/// Declares [`Manifest`] from its two lists of fields, with the conversions from and to [`Stored`].
+macro_rules! manifest {
+    (
+        { $($(#[doc = $about:literal])* pub $fixed:ident: $fixed_type:ty,)* }
+        { $($(#[doc = $doc:literal])* #[since $since:tt] pub $name:ident: $type:ty,)* }
+    ) => {
+        use serde::{Deserialize, Serialize};
+
+        use super::encoding::Stored;
+        use crate::basics::wire::extensions::{Extensible, Field, Version};
+
+        /// The configuration of a session.
+        #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+        #[serde(from = "Stored", into = "Stored")]
+        pub struct Manifest {
+            $($(#[doc = $about])* pub $fixed: $fixed_type,)*
+            $($(#[doc = $doc])* pub $name: $type,)*
+        }
+
+        #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub(super) struct Extensions {
+            $($name: $type,)*
+        }
+
+        impl Extensible for Extensions {
+            fn fields(&mut self) -> Vec<Field<'_>> {
+                vec![$(Field { name: stringify!($name), since: Version $since, value: &mut self.$name },)*]
+            }
+        }
+
+        impl Manifest {
+            /// Whether any field that needs rules 7 is in use.
+            pub(super) fn has_extensions(&self) -> bool {
+                $(self.$name != <$type>::default())||*
+            }
+        }
+
+        impl From<Manifest> for Stored {
+            fn from(Manifest { $($fixed,)* $($name,)* }: Manifest) -> Stored {
+                Stored { $($fixed,)* extensions: Extensions { $($name,)* } }
+            }
+        }
+
+        impl From<Stored> for Manifest {
+            fn from(Stored { $($fixed,)* extensions: Extensions { $($name,)* } }: Stored) -> Manifest {
+                Manifest { $($fixed,)* $($name,)* }
+            }
+        }
+    };
+}
+pub(super) use manifest;
+
+/// Implements the binary form from the order of the fields that follow the list of extensions.
+macro_rules! binary_form {
+    ($($field:ident),*) => {
         impl Encode for Manifest {
             fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-                (&self.name, self.rules).encode(encoder)?;
-                if self.rules >= EXTENSIBLE_RULES {
-                    extensions::encode(&self.extensions(), encoder)?;
+                let stored = Stored::from(self.clone());
+                (&stored.name, stored.rules).encode(encoder)?;
+                if stored.rules >= EXTENSIBLE_RULES {
+                    extensions::encode(stored.extensions, encoder)?;
                 }
-                $(self.$before.encode(encoder)?;)*
-                self.origin.plain().encode(encoder)?;
-                $(self.$after.encode(encoder)?;)*
+                $(stored.$field.encode(encoder)?;)*
                 Ok(())
             }
         }
@@ -89,38 +142,51 @@ macro_rules! forms {
                 let (name, rules): (String, u32) = Decode::decode(decoder)?;
                 let has_list = rules >= EXTENSIBLE_RULES;
                 let extensions = if has_list { extensions::decode(decoder)? } else { Extensions::default() };
-                Ok(Manifest {
-                    name,
-                    rules,
-                    $($before: Decode::decode(decoder)?,)*
-                    origin: Origin::decode(decoder)?.with_extensions(extensions),
-                    $($after: Decode::decode(decoder)?,)*
-                })
-            }
-        }
-
-        impl From<Manifest> for TextForm {
-            fn from(manifest: Manifest) -> TextForm {
-                let (origin, extensions) = (manifest.origin.plain().clone(), manifest.extensions());
-                let Manifest { name, rules, $($before,)* origin: _, $($after,)* } = manifest;
-                TextForm { name, rules, $($before,)* origin, $($after,)* extensions }
-            }
-        }
-
-        impl From<TextForm> for Manifest {
-            fn from(form: TextForm) -> Manifest {
-                let TextForm { name, rules, $($before,)* origin, $($after,)* extensions } = form;
-                Manifest { name, rules, $($before,)* origin: origin.with_extensions(extensions), $($after,)* }
+                Ok(Stored { name, rules, extensions, $($field: Decode::decode(decoder)?,)* }.into())
             }
         }
     };
 }
 
-forms! {
-    model, tokenizer, seed, genesis;
-    origin;
-    init_scale, method, training, pacing, committee, admission, data, stop_at, deadline, heartbeat, max_lag,
-    max_contributors, snapshot_every, clip, combine, slowest_link
+binary_form! {
+    model, tokenizer, seed, genesis, origin, init_scale, method, training, pacing, committee, admission, data, stop_at,
+    deadline, heartbeat, max_lag, max_contributors, snapshot_every, clip, combine, slowest_link
 }
 
 bincode::impl_borrow_decode!(Manifest);
+
+impl Manifest {
+    /// A manifest with the values that a TOML file may leave out. It is open, and has no name and a seed of zero.
+    pub(super) fn with_defaults(
+        Preset { model, method, training }: Preset,
+        committee: Committee,
+        data: Data,
+    ) -> Manifest {
+        Manifest::from(Stored {
+            name: String::new(),
+            rules: text::rules(),
+            model,
+            tokenizer: None,
+            seed: [0; 32],
+            genesis: Hash::default(),
+            origin: Origin::Seed,
+            init_scale: text::init_scale(),
+            method,
+            training,
+            pacing: Pacing::Uniform,
+            committee,
+            admission: Admission::Open,
+            data,
+            stop_at: None,
+            deadline: DeadlineBounds::default(),
+            heartbeat: text::heartbeat(),
+            max_lag: text::max_lag(),
+            max_contributors: text::max_contributors(),
+            snapshot_every: text::snapshot_every(),
+            clip: None,
+            combine: Combine::Mean,
+            slowest_link: text::slowest_link(),
+            extensions: Extensions::default(),
+        })
+    }
+}

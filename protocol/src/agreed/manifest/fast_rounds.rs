@@ -36,9 +36,9 @@ impl FastRounds {
     }
 
     pub(super) fn check(self, manifest: &Manifest) -> Result<(), ManifestError> {
-        let (field, extensions) = ("extensions.fast_rounds", manifest.extensions());
-        let applies = extensions.fast_voters
-            && extensions.statistics == 0
+        let field = "extensions.fast_rounds";
+        let applies = manifest.fast_voters
+            && manifest.statistics == 0
             && matches!(manifest.method, Method::TernLoCo(_));
         need(
             applies,
@@ -65,12 +65,11 @@ impl Manifest {
     /// The session as it runs while its voters are fast, if that differs. It is meant for estimates.
     #[doc(hidden)]
     pub fn with_fast_rounds(&self) -> Option<Manifest> {
-        let (mut manifest, mut extensions) = (self.clone(), self.extensions());
-        let fast = extensions.fast_rounds.take()?;
+        let mut manifest = self.clone();
+        let fast = manifest.fast_rounds.take()?;
         manifest.method.set_codec(fast.update);
         manifest.combine = Combine::EncodedMean(fast.encoding(self.combine.encoding()?));
-        extensions.timed_rounds.iter_mut().for_each(|rounds| rounds.time = fast.time);
-        manifest.set_extensions(extensions);
+        manifest.timed_rounds.iter_mut().for_each(|rounds| rounds.time = fast.time);
         Some(manifest)
     }
 }

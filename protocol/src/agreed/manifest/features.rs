@@ -1,11 +1,9 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
 use super::{
-    Admission, Data, EXTENSIBLE_RULES, Extensions, FastRounds, Manifest, Origin, Pacing, PlannedLink,
-    STRICT_RULES, TABLE_RULES, TimedRounds, Weight,
+    Admission, Data, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, STRICT_RULES, TABLE_RULES, TimedRounds,
+    Weight,
 };
-use crate::agreed::committee::MAX_SEATS;
-use crate::basics::identity::PeerKey;
 use crate::method::{Combine, Method};
 
 /// One answer for each behaviour that differs between versions of the rules.
@@ -25,9 +23,7 @@ pub struct Features {
     pub spot_checks: bool,
     /// Members may declare their noise.
     pub declarations: bool,
-    /// The table is split into training and validation rows by the hashes of its rows.
-    pub hashed_split: bool,
-    /// The table's cells are read in the dialect of rules 6, in which 25% is 0.25 and times are in UTC.
+    /// The table is split by the hashes of its rows, and read in the dialect of rules 6, in which 25% is 0.25 and times are in UTC.
     pub normalized_cells: bool,
     /// Peers validate the table's model while they train, and keep the best one.
     pub validation: bool,
@@ -37,20 +33,8 @@ pub struct Features {
     pub record_privacy: bool,
     /// The text dataset may be stored as tokens or in shards, with its documents separated by the model's special tokens.
     pub token_datasets: bool,
-    /// The frozen base model is quantized.
-    pub quantized_base: bool,
     /// The manifest and the control page each have a list of extensions.
     pub extensions: bool,
-    /// A lone contributor waits for each certificate before it trains on, so that its result does not depend on timing.
-    pub repeatable: bool,
-    /// The outer step is longer the less a slot's updates agree, and so grows with their number.
-    pub outer_gain: bool,
-    /// A contributor uploads its update to two voters, which forward it to the others.
-    pub forwarding: bool,
-    /// The largest factor by which the learning rates follow the number of selected contributors, if they do.
-    pub rate_scaling: Option<u16>,
-    /// The session's first owner, if it can be changed while it runs.
-    pub owner: Option<PeerKey>,
     /// Invitations can be restricted and revoked, and members removed.
     pub revocations: bool,
     /// The first four seats go to invited candidates after two counted slots.
@@ -63,8 +47,6 @@ pub struct Features {
     pub growing_leases: bool,
     /// Members contribute at the same times, and not after the same number of steps, until the owner sets a period.
     pub timed_rounds: Option<TimedRounds>,
-    /// The number of equally fast members that the learning rates are for, if members adjust them to the actual number.
-    pub tuned_for: Option<u16>,
     /// A merge of Streaming DiLoCo keeps the steps since the contribution in full. In a timed round those may be a whole round's.
     pub keeps_steps: bool,
     /// How sites with their own data are weighted, unless it is by their tokens.
@@ -72,13 +54,6 @@ pub struct Features {
     /// The owner can roll back, combine changes and reset the voters, and votes alone while too few others can. States list their
     /// ancestors, and updates are bounded by those of recent rounds.
     pub recovery: bool,
-    /// The number of seats to which an elected committee grows.
-    pub seats: usize,
-    /// Members measure their upload bandwidth, and the fastest candidates get the seats. Voters that are much faster than the
-    /// members forward the updates and serve the results.
-    pub fast_voters: bool,
-    /// The finer codecs and shorter rounds of the slots that open while they do so.
-    pub fast_rounds: Option<FastRounds>,
     /// TernLoCo's contributors stay selected while they are counted, and further members only take the places of others. In an open
     /// session they take turns regardless, since a few keys could otherwise keep everybody out.
     pub reserves: bool,
@@ -109,7 +84,7 @@ impl Features {
 impl Manifest {
     /// Whether the extension `full_work` is set and applies: the session averages updates from a shared dataset.
     pub(crate) fn counts_full_work(&self) -> bool {
-        matches!(&self.origin, Origin::Extended(extended) if extended.extensions.full_work)
+        self.full_work
             && !self.data.is_private()
             && self.method.averaged_codec().is_some()
             && matches!(self.combine, Combine::Mean | Combine::EncodedMean(_))
@@ -118,9 +93,7 @@ impl Manifest {
     /// The number of members that must join before training starts.
     #[doc(hidden)]
     pub fn required_members(&self) -> u16 {
-        let extended =
-            if let Origin::Extended(extended) = &self.origin { extended.extensions.min_members } else { 0 };
-        extended.max(self.data.start_with())
+        self.min_members.max(self.data.start_with())
     }
 
     /// Whether a member takes further steps on a fragment while its update is under way.
@@ -142,7 +115,7 @@ impl Manifest {
     #[doc(hidden)]
     pub fn keep_steps(&mut self) {
         if self.overwrites_steps() && self.features().extensions {
-            self.set_extensions(Extensions { keeps_steps: true, ..self.extensions() });
+            self.keeps_steps = true;
         }
     }
 
@@ -158,99 +131,73 @@ impl Manifest {
         })
     }
 
-    /// The extension `max_retuning`.
-    pub(crate) fn max_retuning(&self) -> Option<f32> {
-        if let Origin::Extended(extended) = &self.origin { extended.extensions.max_retuning } else { None }
-    }
-
     /// The extension `lookahead`, if it applies. The residual has to offset it.
     pub(crate) fn lookahead(&self) -> Option<f32> {
-        let (Origin::Extended(extended), Method::TernLoCo(method)) = (&self.origin, &self.method) else {
-            return None;
-        };
-        extended.extensions.lookahead.filter(|_| method.beta >= 0.125)
+        let Method::TernLoCo(method) = &self.method else { return None };
+        self.lookahead.filter(|_| method.beta >= 0.125)
     }
 
     /// The share of the extension `crowd_warmup` that has passed after this many counted `tokens`, while it lasts.
     pub(crate) fn warming_up(&self, tokens: u64) -> Option<f32> {
-        let Origin::Extended(extended) = &self.origin else { return None };
-        let share = tokens as f32 / (extended.extensions.crowd_warmup? * self.training.budget_tokens as f32);
+        let share = tokens as f32 / (self.crowd_warmup? * self.training.budget_tokens as f32);
         (share < 1.0).then_some(share)
     }
 
     /// The extension `epoch_samples`, if `pooled_epochs` is set and applies. In an open session, any peer could move the end.
     fn pooled_epochs(&self, weight: Option<Weight>) -> Option<u64> {
-        let extensions = self.extensions();
         let applies = matches!(weight, Some(Weight::Rows { .. }))
             && self.admission != Admission::Open
             && !self.method.is_lockstep();
-        extensions.epoch_samples.filter(|_| extensions.pooled_epochs && applies)
+        self.epoch_samples.filter(|_| self.pooled_epochs && applies)
     }
 
     /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
     #[doc(hidden)]
     pub fn features(&self) -> Features {
         let strict = self.rules >= STRICT_RULES;
-        let table = strict && self.data.schema().is_some();
+        let table = strict && self.data.schema().is_some() && !self.old_table_reading;
         let screened = strict && self.averages_unknown_members();
-        let base = self.origin.base().zip(self.model.language());
-        let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.extensions().owner);
-        let invited_readers =
-            self.extensions().invited_readers && self.admission != Admission::Open && !closed;
+        let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.owner);
+        let invited_readers = self.invited_readers && self.admission != Admission::Open && !closed;
         let full_work = self.counts_full_work();
         let overlaps = self.trains_during_exchanges();
-        let timed_rounds = self
-            .extensions()
-            .timed_rounds
-            .filter(|_| full_work && overlaps && self.pacing == Pacing::Uniform);
+        let timed_rounds =
+            self.timed_rounds.filter(|_| full_work && overlaps && self.pacing == Pacing::Uniform);
         let site_weight = match &self.data {
             Data::Private { .. } if !self.method.is_lockstep() => {
-                self.extensions().max_site_weight.map(|at_most| Weight::Rows { at_most })
+                self.max_site_weight.map(|at_most| Weight::Rows { at_most })
             }
             data => data.houses().map(|sites| sites.weight),
         };
         Features {
-            recovery: self.extensions().recovery && owner.is_some(),
-            seats: self.extensions().seats.map_or(MAX_SEATS, usize::from),
-            fast_voters: self.extensions().fast_voters,
-            fast_rounds: self.extensions().fast_rounds,
-            reserves: self.extensions().reserves && self.admission != Admission::Open,
+            recovery: self.recovery && owner.is_some(),
+            reserves: self.reserves && self.admission != Admission::Open,
             planned_link: self
-                .extensions()
                 .planned_link
                 .filter(|_| self.method.has_periodic_slots() && !self.data.is_private() && !self.is_masked()),
             site_weight,
-            flexible_steps: self.extensions().flexible_steps && self.method.is_lockstep(),
+            flexible_steps: self.flexible_steps && self.method.is_lockstep(),
             pooled_epochs: self.pooled_epochs(site_weight),
             full_work,
             full_weights: full_work && !screened,
             growing_leases: full_work && self.method.trains_on() || timed_rounds.is_some(),
             timed_rounds,
             keeps_steps: matches!(self.method, Method::StreamingDiLoCo(_))
-                && (timed_rounds.is_some() || self.extensions().keeps_steps),
-            tuned_for: self.extensions().tuned_for,
+                && (timed_rounds.is_some() || self.keeps_steps),
             closed,
             invited_readers,
-            revocable_readers: invited_readers && self.extensions().revocable_readers && owner.is_some(),
+            revocable_readers: invited_readers && self.revocable_readers && owner.is_some(),
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),
             chunk_clipping: screened,
             spot_checks: screened,
             declarations: strict,
-            hashed_split: table,
             normalized_cells: table,
             validation: table,
             early_stopping: table && self.stop_at.is_none(),
             record_privacy: table && self.data.is_private(),
             token_datasets: strict && self.model.is_of_texts(),
-            // The manifest has only the file's length, and every other format takes at least 16 bits per parameter.
-            quantized_base: base.is_some_and(|(file, model)| file.length / 2 < model.family.parameters()),
             extensions: self.rules >= EXTENSIBLE_RULES,
-            repeatable: self.extensions().repeatable,
-            outer_gain: self.extensions().outer_gain,
-            forwarding: self.extensions().forwarding,
-            rate_scaling: self.extensions().rate_scaling,
-            owner,
             revocations: closed || owner.is_some(),
             quick_seats: owner.is_some() && self.admission != Admission::Open,
         }
@@ -260,6 +207,7 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::PeerKey;
     use crate::agreed::committee::Committee;
 
     #[test]
@@ -268,9 +216,7 @@ mod tests {
             (Committee::Steward { key: PeerKey::default() }, Data::Private { max_tokens_per_slot: 1 });
         let mut manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         assert_eq!(manifest.warming_up(0), None);
-        let mut extensions = manifest.extensions();
-        (extensions.crowd_warmup, manifest.training.budget_tokens) = (Some(0.5), 800);
-        manifest.set_extensions(extensions);
+        (manifest.crowd_warmup, manifest.training.budget_tokens) = (Some(0.5), 800);
         assert_eq!([0, 100, 400].map(|tokens| manifest.warming_up(tokens)), [Some(0.0), Some(0.25), None]);
     }
 }

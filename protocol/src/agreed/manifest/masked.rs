@@ -6,11 +6,11 @@ use crate::method::masking::FixedPoint;
 impl Manifest {
     /// The format of updates under secure aggregation, which has one fragment.
     pub(crate) fn fixed_point(&self) -> FixedPoint {
-        let (extensions, all) = (self.extensions(), self.model.parameters() as usize);
-        if !extensions.wide_statistics && extensions.drift_correction.is_none() {
+        let all = self.model.parameters() as usize;
+        if !self.wide_statistics && self.drift_correction.is_none() {
             return FixedPoint { weights: all, gradients: 0, statistics: 0 };
         }
-        let (weights, statistics) = (self.weights() as usize, extensions.statistics as usize);
+        let (weights, statistics) = (self.weights() as usize, self.statistics as usize);
         FixedPoint { weights, gradients: all.saturating_sub(weights).saturating_sub(statistics), statistics }
     }
 

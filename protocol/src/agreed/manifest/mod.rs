@@ -6,11 +6,11 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `mod.rs` | the fields |
-//! | `extensions.rs` | the fields that rules 7 can add |
+//! | `fields.rs` | the fields |
+//! | `extensions.rs` | the bounds of the fields that need rules 7 |
 //! | `rules.rs` | the versions of the rules, and which a configuration may have |
 //! | `features.rs` | what a session does under its rules |
-//! | `encoding.rs` | the order of the fields on the wire, and their defaults in TOML |
+//! | `encoding.rs` | the stored layouts, in binary and in TOML |
 //! | `data.rs` | the dataset, and which peers hold it |
 //! | `check.rs` | validation |
 //! | `external.rs` | validation for a model that another program trains |
@@ -28,6 +28,7 @@ mod extensions;
 mod external;
 mod fast_rounds;
 mod features;
+mod fields;
 mod held_out;
 mod masked;
 mod origin;
@@ -40,6 +41,7 @@ mod signed;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod timed_rounds;
 
 pub use data::{Data, DataFile, Held};
 
@@ -52,16 +54,15 @@ use crate::basics::quantity::field;
 use crate::basics::time::Span;
 use crate::basics::wire::{self, WireError};
 use crate::method::codec::Codec;
-use crate::method::{Clip, Combine, Method, MethodNumberError, Rules};
+use crate::method::{Combine, MethodNumberError, Rules};
+use crate::model::ModelError;
 use crate::model::layout::Layout;
-use crate::model::{Model, ModelError};
 
-#[doc(hidden)]
-pub use extensions::{Extended, Extensions, TimedRounds};
 #[doc(hidden)]
 pub use fast_rounds::FastRounds;
 #[doc(hidden)]
 pub use features::Features;
+pub use fields::Manifest;
 #[doc(hidden)]
 pub use held_out::HeldOut;
 pub use origin::{Accompanied, Origin, Parent};
@@ -72,61 +73,9 @@ pub use preset::Preset;
 pub use recipe::Recipe;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
 pub use schema::{Bins, Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
-pub use schema::{Gaps as MissingValues, Houses as Sites};
 pub use signed::SignedManifest;
-
-/// The configuration of a session.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(from = "encoding::TextForm", into = "encoding::TextForm")]
-pub struct Manifest {
-    /// A human-readable name of 1 to 64 bytes.
-    pub name: String,
-    /// The version of the state transition rules.
-    pub rules: u32,
-    /// The model to train.
-    pub model: Model,
-    /// The `tokenizer.json`; `None` for bytes.
-    pub tokenizer: Option<DataFile>,
-    /// The seed of the initial weights and of the sample order.
-    pub seed: [u8; 32],
-    /// The digest of the genesis state, which the creator fills in.
-    pub genesis: Hash,
-    /// The source of the genesis state. It also holds the extensions, so match on [`Origin::plain`], and replace it with
-    /// [`Manifest::set_origin`].
-    pub origin: Origin,
-    /// Standard deviation of the initial weights.
-    pub init_scale: f32,
-    /// The distributed training method.
-    pub method: Method,
-    /// The hyperparameters of local training.
-    pub training: Training,
-    /// How many steps a slot has.
-    pub pacing: Pacing,
-    /// The voters.
-    pub committee: Committee,
-    /// Which peers may join.
-    pub admission: Admission,
-    /// The dataset.
-    pub data: Data,
-    /// Counted tokens at which the session ends.
-    pub stop_at: Option<u64>,
-    /// Bounds of a slot's deadline.
-    pub deadline: DeadlineBounds,
-    /// An empty block is made when no slot closed for this long.
-    pub heartbeat: Span,
-    /// The number of slots after which a lease expires.
-    pub max_lag: u32,
-    /// The largest number of contributors selected per slot.
-    pub max_contributors: u16,
-    /// Heights between two snapshots.
-    pub snapshot_every: u32,
-    /// Norm clipping of contributions; off if members are trusted.
-    pub clip: Option<Clip>,
-    /// The aggregation rule.
-    pub combine: Combine,
-    /// The minimum bandwidth that a peer needs, in bytes per second.
-    pub slowest_link: u64,
-}
+#[doc(hidden)]
+pub use timed_rounds::TimedRounds;
 
 /// The inner optimizer.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Encode, Decode, Serialize, Deserialize)]

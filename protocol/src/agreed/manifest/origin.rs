@@ -9,7 +9,7 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{DataFile, Extended, text};
+use super::{DataFile, text};
 use crate::agreed::block::Height;
 use crate::agreed::membership::Progress;
 use crate::agreed::state::{Page, State, digest_of};
@@ -31,10 +31,6 @@ pub enum Origin {
     Session(Parent),
     /// Any of these, together with the files of a pretrained model.
     Model(Accompanied),
-    /// Any of these, in a manifest that has extensions. The methods of this type look through it.
-    #[doc(hidden)]
-    #[serde(skip)]
-    Extended(Box<Extended>),
 }
 
 /// An origin together with the files of its pretrained model.
@@ -112,7 +108,6 @@ impl Origin {
             Origin::Imported(pages) => pages,
             Origin::Session(parent) => &parent.pages,
             Origin::Model(model) => model.parent.as_ref().map_or(&model.pages, |parent| &parent.pages),
-            Origin::Extended(extended) => extended.origin.pages(),
         }
     }
 
@@ -127,9 +122,6 @@ impl Origin {
             Origin::Imported(pages) => Accompanied { pages, ..Accompanied::default() },
             Origin::Session(parent) => Accompanied { parent: Some(parent), ..Accompanied::default() },
             Origin::Model(model) => model,
-            Origin::Extended(extended) => {
-                return extended.origin.with_files(companions, base).with_extensions(extended.extensions);
-            }
         };
         Origin::Model(Accompanied { companions, base, ..model })
     }
@@ -147,7 +139,6 @@ impl Origin {
     fn model(&self) -> Option<&Accompanied> {
         match self {
             Origin::Model(model) => Some(model),
-            Origin::Extended(extended) => extended.origin.model(),
             Origin::Seed | Origin::Imported(_) | Origin::Session(_) => None,
         }
     }
@@ -157,7 +148,6 @@ impl Origin {
         match self {
             Origin::Session(parent) => Some(parent),
             Origin::Model(model) => model.parent.as_ref(),
-            Origin::Extended(extended) => extended.origin.parent(),
             Origin::Seed | Origin::Imported(_) => None,
         }
     }
@@ -172,6 +162,6 @@ impl Origin {
 
     /// Whether the seed alone determines the genesis state.
     pub fn is_seed(&self) -> bool {
-        *self.plain() == Origin::Seed
+        *self == Origin::Seed
     }
 }

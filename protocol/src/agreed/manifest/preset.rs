@@ -1,13 +1,11 @@
 //! Default hyperparameters for each named model and method.
 
-use super::{Admission, Data, DeadlineBounds, Manifest, Optimizer, Origin, Pacing, Training, text};
+use super::{Data, Manifest, Optimizer, Training, text};
 use crate::agreed::committee::Committee;
-use crate::basics::identity::Hash;
 use crate::method::codec::{Codec, Ternary};
 use crate::method::one_byte::Estimator;
 use crate::method::{
-    Co2, Combine, Ef21, FedCompass, Method, MethodName, OneByte, Overrun, SparseLoCo, StreamingDiLoCo,
-    TernLoCo,
+    Co2, Ef21, FedCompass, Method, MethodName, OneByte, Overrun, SparseLoCo, StreamingDiLoCo, TernLoCo,
 };
 use crate::model::{Model, ModelError};
 
@@ -258,31 +256,7 @@ impl Preset {
     #[must_use]
     pub fn manifest(self, committee: Committee, data: Data) -> Manifest {
         let max_contributors = text::max_contributors().min(self.method.most_contributors());
-        let manifest = Manifest {
-            name: String::new(),
-            rules: text::rules(),
-            model: self.model,
-            tokenizer: None,
-            seed: [0; 32],
-            genesis: Hash::default(),
-            origin: Origin::Seed,
-            init_scale: text::init_scale(),
-            method: self.method,
-            training: self.training,
-            pacing: Pacing::Uniform,
-            committee,
-            admission: Admission::Open,
-            data,
-            stop_at: None,
-            deadline: DeadlineBounds::default(),
-            heartbeat: text::heartbeat(),
-            max_lag: text::max_lag(),
-            max_contributors,
-            snapshot_every: text::snapshot_every(),
-            clip: None,
-            combine: Combine::Mean,
-            slowest_link: text::slowest_link(),
-        };
+        let manifest = Manifest { max_contributors, ..Manifest::with_defaults(self, committee, data) };
         Manifest { rules: manifest.needed_rules(), max_lag: manifest.usual_max_lag(), ..manifest }
     }
 }

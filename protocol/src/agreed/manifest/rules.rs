@@ -1,7 +1,7 @@
 //! The versions of the rules, and which of them a configuration may have. `features.rs` says what they do.
 
 use super::check::need;
-use super::{Extensions, Manifest, ManifestError, Optimizer, Origin, Schema};
+use super::{Manifest, ManifestError, Optimizer, Origin, Schema};
 use crate::method::Method;
 use crate::method::codec::Codec;
 use crate::model::{Family, Model, RopeScaling};
@@ -17,46 +17,19 @@ pub const STRICT_RULES: u32 = 6;
 pub const EXTENSIBLE_RULES: u32 = 7;
 
 impl Manifest {
-    /// The lowest rules that a new session with this configuration gets.
+    /// The lowest rules under which this configuration works. Scenarios use them to simulate the sessions of earlier releases.
     pub fn needed_rules(&self) -> u32 {
-        let is_strict = self.is_masked() || self.features().quantized_base;
-        self.oldest_rules().0.max(if is_strict { STRICT_RULES } else { RULES })
+        // The manifest has only the file's length, and every other format takes at least 16 bits per parameter.
+        let base = self.origin.base().zip(self.model.language());
+        let is_quantized = base.is_some_and(|(file, model)| file.length / 2 < model.family.parameters());
+        self.oldest_rules().0.max(if self.is_masked() || is_quantized { STRICT_RULES } else { RULES })
     }
 
-    /// Moves a new manifest to the `requested` rules, or else to the newest. Call it before computing the genesis digest,
-    /// which depends on the rules.
-    ///
-    /// The manifest must have the lowest rules that suit the session and its prepared dataset, and never goes below them. A
-    /// table that was read under rules 5 stays there, because later rules split it differently.
-    #[doc(hidden)]
-    pub fn with_rules(mut self, requested: Option<u32>) -> Result<Manifest, ManifestError> {
-        if self.data.schema().is_some() && !self.features().hashed_split {
-            let rules = requested.unwrap_or(TABLE_RULES);
-            need(rules == TABLE_RULES, "rules", rules, "5, because the table was split under those rules")?;
-            return Ok(Manifest { rules, ..self });
-        }
-        let rules = requested.unwrap_or(EXTENSIBLE_RULES);
-        check_known(rules)?;
-        self.rules = self.rules.min(STRICT_RULES).max(self.needed_rules());
-        need(rules >= self.rules, "rules", rules, self.reason_for_rules())?;
-        self.rules = rules;
-        self.check_rules().map(|()| self)
-    }
-
-    /// Why a new session cannot have lower rules than its own.
-    fn reason_for_rules(&self) -> &'static str {
-        let ((oldest, reason), features) = (self.oldest_rules(), self.features());
-        match self.rules {
-            rules if rules == oldest => reason,
-            TABLE_RULES => "5 or higher for a session with private data or for members only",
-            _ if features.round_keys => "6 or higher with secure aggregation",
-            _ if features.quantized_base => "6 or higher with a quantized base model",
-            _ if features.hashed_split => "6 or higher for a new session on a table",
-            _ if features.spot_checks => {
-                "6 or higher for an open session, whose contributions are spot-checked"
-            }
-            _ => "6 or higher with a dataset that may be stored as tokens",
-        }
+    /// Gives a new session the current rules, before its genesis digest is computed. A table keeps the way in which it was read.
+    #[must_use]
+    pub fn with_current_rules(self) -> Manifest {
+        let old_table_reading = self.data.schema().is_some() && !self.features().normalized_cells;
+        Manifest { rules: EXTENSIBLE_RULES, old_table_reading, ..self }
     }
 
     /// The lowest rules under which this configuration is valid, and the requirement in words.
@@ -71,7 +44,7 @@ impl Manifest {
                 !matches!(scaling, None | Some(RopeScaling::Linear { .. } | RopeScaling::Llama3 { .. })),
                 "7 with partial rotation, YaRN or LongRoPE",
             ),
-            (self.extensions() != Extensions::default(), "7 with extensions"),
+            (self.has_extensions(), "7 with extensions"),
             (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
             (
                 matches!(&self.method, Method::TernLoCo(method) if method.overrun > 8),
@@ -96,7 +69,7 @@ impl Manifest {
             (matches!(self.training.optimizer, Optimizer::FedProx { .. }), "5 or higher with fedprox"),
             (self.combine.follows().is_some(), "5 or higher with fedhyper"),
             (
-                matches!(self.origin.plain(), Origin::Model(_)) || matches!(self.model, Model::Language(_)),
+                matches!(self.origin, Origin::Model(_)) || matches!(self.model, Model::Language(_)),
                 "5 or higher with a model that brings its own settings",
             ),
             (matches!(self.method, Method::TernLoCo(_)), "5 or higher with tern-loco"),
@@ -111,34 +84,9 @@ impl Manifest {
     }
 
     pub(super) fn check_rules(&self) -> Result<(), ManifestError> {
-        check_known(self.rules)?;
+        let is_known = (RULES..=EXTENSIBLE_RULES).contains(&self.rules);
+        need(is_known, "rules", self.rules, "4 to 7: this release supports no others")?;
         let (oldest, reason) = self.oldest_rules();
-        need(self.rules >= oldest, "rules", self.rules, reason)?;
-        // Earlier releases accept a higher number than the oldest only for the sessions that it changes.
-        let is_changed = self.data.is_private()
-            || self.is_for_members()
-            || self.rules == STRICT_RULES
-                && (self.model.is_of_texts()
-                    || self.averages_unknown_members()
-                    || self.data.schema().is_some());
-        let allowed = match oldest {
-            RULES => "4 or 7, because earlier releases refuse this number for such a session",
-            _ => "5 or 7, because earlier releases refuse this number for such a session",
-        };
-        need(
-            self.rules == oldest || self.rules == EXTENSIBLE_RULES || is_changed,
-            "rules",
-            self.rules,
-            allowed,
-        )
+        need(self.rules >= oldest, "rules", self.rules, reason)
     }
-}
-
-fn check_known(rules: u32) -> Result<(), ManifestError> {
-    need(
-        (RULES..=EXTENSIBLE_RULES).contains(&rules),
-        "rules",
-        rules,
-        "4 to 7: this release supports no others",
-    )
 }

@@ -133,7 +133,7 @@ pub(super) mod extensions {
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
-    use super::super::Extensions;
+    use super::super::fields::Extensions;
     use crate::basics::wire::extensions::{self, Extensible};
 
     #[derive(Serialize, Deserialize)]

@@ -12,16 +12,14 @@ const LIFETIME: u64 = 16;
 impl ControlPage {
     /// The sample, and this page's own block, whose hash is `head`.
     fn ancestry(&self, head: Hash) -> impl Iterator<Item = (Height, [u8; 8])> {
-        let earlier = self.extensions().into_iter().flat_map(|extensions| &extensions.ancestors);
-        earlier.copied().chain([(self.height, std::array::from_fn(|at| head.0[at]))])
+        self.ancestors.iter().copied().chain([(self.height, std::array::from_fn(|at| head.0[at]))])
     }
 
     /// Adds this page's own block to the sample, before the page advances to the next height.
     pub(crate) fn add_ancestor(&mut self, head: Hash) {
         let stays =
             |height: Height| height > 0 && (self.height - height) >> height.trailing_zeros() < LIFETIME;
-        let ancestors = self.ancestry(head).filter(|(height, _)| stays(*height)).collect();
-        self.change_extensions(|extensions| extensions.ancestors = ancestors);
+        self.ancestors = self.ancestry(head).filter(|(height, _)| stays(*height)).collect();
     }
 
     /// The first height at which two chains are known to differ. Each page comes with the hash of its block.

@@ -8,7 +8,7 @@ impl ControlPage {
     /// The owner's changes with the heights of their blocks, oldest first.
     #[doc(hidden)]
     pub fn changes(&self) -> &[(Height, Change)] {
-        self.extensions().map_or(&[], |extensions| &extensions.changes)
+        &self.changes
     }
 
     /// The values that `kind` finds in the changes, the latest first.
@@ -54,8 +54,7 @@ impl ControlPage {
     }
 
     pub(crate) fn record(&mut self, change: Change) {
-        let height = self.height;
-        self.change_extensions(|extensions| extensions.changes.push((height, change)));
+        self.changes.push((self.height, change));
     }
 
     /// The latest rollback, if its block came after this height.
@@ -64,19 +63,12 @@ impl ControlPage {
         later.copied().find_map(|(_, change)| change.rollback())
     }
 
-    /// The changes that lead from the first owner to the present one.
-    pub(crate) fn handovers(&self) -> &[Signed<ChangeRequest>] {
-        self.extensions().map_or(&[], |extensions| &extensions.handovers)
-    }
-
     /// Records a handover to `owner`. One to a former owner shortens the list again.
     pub(crate) fn hand_over(&mut self, request: &Signed<ChangeRequest>, owner: PeerKey) {
-        self.change_extensions(|extensions| {
-            match extensions.handovers.iter().position(|one| one.by == owner) {
-                Some(at) => extensions.handovers.truncate(at),
-                None => extensions.handovers.push(request.clone()),
-            }
-        });
+        match self.handovers.iter().position(|one| one.by == owner) {
+            Some(at) => self.handovers.truncate(at),
+            None => self.handovers.push(request.clone()),
+        }
     }
 
     /// Skips all open slots, and opens new ones with new leases. A member may have signed its only update for a skipped slot.
@@ -84,7 +76,7 @@ impl ControlPage {
         let next = self.closed[0] + leases.window;
         self.closed.fill(next);
         self.draws = (next..next + leases.window).map(|ordinal| Draw { ordinal, members: None }).collect();
-        self.change_extensions(|extensions| extensions.roster = None);
+        self.roster = None;
         for member in &mut self.members {
             self.pool.give_back(&std::mem::take(&mut member.leases));
         }
@@ -99,24 +91,21 @@ impl ControlPage {
     /// Whether this key may rejoin although its invitation is revoked.
     #[doc(hidden)]
     pub fn is_established(&self, key: &PeerKey) -> bool {
-        self.extensions().is_some_and(|extensions| extensions.established.binary_search(key).is_ok())
+        self.established.binary_search(key).is_ok()
     }
 
     /// The present members, and the former ones that may rejoin with a revoked invitation. Some may be banned.
     #[doc(hidden)]
     pub fn members_and_established(&self) -> impl Iterator<Item = PeerKey> {
-        let established = self.extensions().into_iter().flat_map(|extensions| &extensions.established);
-        let former = established.copied().filter(|key| self.index_of(key).is_none());
+        let former = self.established.iter().copied().filter(|key| self.index_of(key).is_none());
         self.members.iter().map(|member| member.key).chain(former)
     }
 
     pub(crate) fn establish(&mut self, key: PeerKey) {
-        self.change_extensions(|extensions| {
-            if let Err(at) = extensions.established.binary_search(&key)
-                && extensions.established.len() < MAX_MEMBERS
-            {
-                extensions.established.insert(at, key);
-            }
-        });
+        if let Err(at) = self.established.binary_search(&key)
+            && self.established.len() < MAX_MEMBERS
+        {
+            self.established.insert(at, key);
+        }
     }
 }

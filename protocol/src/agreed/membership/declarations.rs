@@ -36,8 +36,9 @@ pub struct ScheduleStart {
     pub tokens: u64,
 }
 
+/// The members' declarations, and what follows from them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub(super) struct Declarations {
+pub struct Declarations {
     /// Ascending by key.
     members: Vec<(PeerKey, Declaration)>,
     start: ScheduleStart,
@@ -46,7 +47,7 @@ pub(super) struct Declarations {
 
 impl ControlPage {
     fn declared(&self) -> Option<&Declarations> {
-        self.extensions()?.declarations.as_ref()
+        self.declarations.as_ref()
     }
 
     /// The latest declaration of each member that has made one, ascending by key.
@@ -81,7 +82,8 @@ impl ControlPage {
     }
 
     fn change_declarations(&mut self, change: impl FnOnce(&mut Declarations)) {
-        self.change_extensions(|extensions| change(extensions.declarations.get_or_insert_default()));
+        self.use_long_layout();
+        change(self.declarations.get_or_insert_default());
     }
 
     pub(crate) fn declare(&mut self, key: PeerKey, declaration: Declaration) {

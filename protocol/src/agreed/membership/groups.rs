@@ -7,24 +7,20 @@ use crate::basics::identity::PeerKey;
 impl ControlPage {
     /// The most batches that a step of this member may take.
     pub fn group_size(&self, key: &PeerKey) -> u16 {
-        let groups = self.extensions().map_or(&[][..], |extensions| &extensions.groups);
-        groups.binary_search_by_key(key, |(member, _)| *member).map_or(1, |at| groups[at].1)
+        self.groups.binary_search_by_key(key, |(member, _)| *member).map_or(1, |at| self.groups[at].1)
     }
 
     /// Records a new member's group size and enlarges its lease to match.
     pub(crate) fn set_group_size(&mut self, key: PeerKey, size: u16, leases: LeaseRules) {
         let Some(index) = self.index_of(&key).filter(|_| size > 1) else { return };
-        self.change_extensions(|extensions| {
-            let at = extensions.groups.partition_point(|(member, _)| *member < key);
-            extensions.groups.insert(at, (key, size));
-        });
+        self.use_long_layout();
+        let at = self.groups.partition_point(|(member, _)| *member < key);
+        self.groups.insert(at, (key, size));
         self.renew_lease(index, leases, self.closed[0]);
     }
 
     pub(super) fn forget_group_size(&mut self, key: &PeerKey) {
-        if self.group_size(key) > 1 {
-            self.change_extensions(|extensions| extensions.groups.retain(|(member, _)| member != key));
-        }
+        self.groups.retain(|(member, _)| member != key);
     }
 
     /// Fills a member's leases up to the target for its group size.

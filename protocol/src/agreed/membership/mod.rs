@@ -8,7 +8,7 @@
 mod ancestors;
 mod changes;
 mod declarations;
-mod extensions;
+mod encoding;
 mod groups;
 mod leases;
 mod selection;
@@ -17,20 +17,22 @@ mod sites;
 mod tests;
 mod uplinks;
 
+pub use declarations::Declarations;
 #[doc(hidden)]
 pub use declarations::{Declaration, Noise, ScheduleStart};
-#[doc(hidden)]
-pub use extensions::{Extensions, Extensions as Strict};
+pub use encoding::Layout;
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
 pub use selection::{Draw, NEWCOMER_SLOTS};
+pub use sites::Site;
+pub use uplinks::Uplink;
 pub(crate) use uplinks::can_serve_all;
 
 use bincode::{Decode, Encode};
 
-use super::block::{Closing, Height, Roster, Slot};
+use super::block::{Change, ChangeRequest, Closing, Height, Roster, Slot};
 use super::coordination::Coordination;
-use crate::basics::identity::PeerKey;
+use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::mutant::Mutant;
 use crate::basics::positions::Positions;
 use crate::basics::wire::{self, Tail};
@@ -93,7 +95,7 @@ pub struct Attendance {
 }
 
 /// The canonical control page.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ControlPage {
     /// The height of this state.
     pub height: Height,
@@ -118,33 +120,38 @@ pub struct ControlPage {
     /// Banned keys, ascending: those that equivocated, and the members and tickets that an issuer
     /// revoked.
     pub convicted: Vec<PeerKey>,
-    /// State that only some sessions have.
-    pub federation: Tail<Federation>,
-}
-
-/// Additional state of a closed or FedCompass session. Under rules 7 every session has it, as a list of extensions.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Federation {
     /// The FedCompass schedule, if the session has one.
     pub coordination: Option<Coordination>,
     /// The single-use tickets that were used, ascending, with the keys that used them.
     pub used: Vec<(PeerKey, PeerKey)>,
-    /// State that only some of these sessions have.
-    pub more: Tail<More>,
-}
-
-/// Additional state for secure aggregation and for roles.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct More {
     /// Masked contributions that the next block sums.
     pub gathered: Option<Closing>,
+    /// The sites of the open round of secure aggregation, once a block has fixed them.
+    pub roster: Option<Roster>,
     /// The members that may take a seat in a closed session, besides its initial voters, ascending.
     pub may_vote: Vec<PeerKey>,
-    /// The members that may invite, besides the creator, ascending.
+    /// The members that may invite to a closed session, besides the creator, ascending.
     pub delegates: Vec<PeerKey>,
-    /// State that only sessions under rules 6 or later have.
-    #[doc(hidden)]
-    pub strict: Tail<Extensions>,
+    /// The owner's changes with the heights of their blocks, oldest first.
+    pub changes: Vec<(Height, Change)>,
+    /// The changes that lead from the first owner to the present one.
+    pub handovers: Vec<Signed<ChangeRequest>>,
+    /// The sites whose rows make up an epoch, ascending by key.
+    pub sites: Vec<Site>,
+    /// The members with a group size above 1, ascending.
+    pub groups: Vec<(PeerKey, u16)>,
+    /// What members have declared about their training, once one has.
+    pub declarations: Tail<Declarations>,
+    /// The past and present members that may rejoin although their invitation is revoked, ascending.
+    pub established: Vec<PeerKey>,
+    /// Some earlier heights, ascending, each with the start of its block's hash.
+    pub ancestors: Vec<(Height, [u8; 8])>,
+    /// The members' upload bandwidths, ascending by key.
+    pub uplinks: Vec<Uplink>,
+    /// The streams whose open slot has the codecs of fast rounds, ascending.
+    pub fast_streams: Vec<u16>,
+    /// How the page is encoded.
+    pub layout: Layout,
 }
 
 /// The training progress before a session's first block. It is zero unless the session resumes from
@@ -171,18 +178,13 @@ impl ControlPage {
         leases: LeaseRules,
     ) -> ControlPage {
         let mut control = ControlPage {
-            height: 0,
-            generation: 0,
             closed: vec![0; usize::from(streams)],
-            members: Vec::new(),
             seats: seats.clone(),
-            seats_changed: 0,
             attendance: vec![Attendance::default(); seats.len()],
             pool: Pool { next: done.position, returned: Vec::new() },
             draws: (0..leases.window).map(|ordinal| Draw { ordinal, members: None }).collect(),
             counted_tokens: done.tokens,
-            convicted: Vec::new(),
-            federation: Tail(None),
+            ..ControlPage::default()
         };
         seats.into_iter().for_each(|key| control.admit(key, leases));
         control
@@ -206,18 +208,18 @@ impl ControlPage {
 
     /// The FedCompass schedule, if the session has one.
     pub fn coordination(&self) -> Option<&Coordination> {
-        self.federation.as_ref()?.coordination.as_ref()
+        self.coordination.as_ref()
     }
 
     /// Masked contributions that the next block sums.
     pub fn gathered(&self) -> Option<&Closing> {
-        self.federation.as_ref()?.more.as_ref()?.gathered.as_ref()
+        self.gathered.as_ref()
     }
 
     /// The sites of the open round of secure aggregation, once a block has fixed them.
     #[doc(hidden)]
     pub fn roster(&self) -> Option<&Roster> {
-        self.extensions()?.roster.as_ref()
+        self.roster.as_ref()
     }
 
     /// The next slot of stream 0 to close.
@@ -226,32 +228,10 @@ impl ControlPage {
         Slot { stream: 0, ordinal: self.closed.first().copied().unwrap_or(0) }
     }
 
-    /// The members that may take a seat in a closed session, besides its initial voters, ascending.
-    pub fn may_vote(&self) -> &[PeerKey] {
-        let more = self.federation.as_ref().and_then(|federation| federation.more.as_ref());
-        more.map_or(&[], |more| &more.may_vote)
-    }
-
-    /// The members that may invite to a closed session, besides the creator, ascending.
-    pub fn delegates(&self) -> &[PeerKey] {
-        let more = self.federation.as_ref().and_then(|federation| federation.more.as_ref());
-        more.map_or(&[], |more| &more.delegates)
-    }
-
-    /// The state for secure aggregation and for roles.
-    pub(crate) fn more(&mut self) -> &mut More {
-        self.federation.get_or_insert_default().more.get_or_insert_default()
-    }
-
-    /// The single-use tickets that were used, ascending, with the keys that used them.
-    pub fn used(&self) -> &[(PeerKey, PeerKey)] {
-        self.federation.as_ref().map_or(&[], |federation| &federation.used)
-    }
-
     /// The key that used a single-use ticket.
     pub fn ticket_used_by(&self, ticket: &PeerKey) -> Option<PeerKey> {
-        let at = self.used().binary_search_by(|(other, _)| other.cmp(ticket)).ok()?;
-        Some(self.used()[at].1)
+        let at = self.used.binary_search_by(|(other, _)| other.cmp(ticket)).ok()?;
+        Some(self.used[at].1)
     }
 
     /// Whether `key` is a member's or has a seat.

@@ -7,35 +7,26 @@ use crate::basics::identity::PeerKey;
 
 /// A site as of its first counted update. It stays listed when it leaves, so that an outage does not move the session's end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) struct Site {
-    pub key: PeerKey,
-    pub rows: u32,
+pub struct Site {
+    pub(crate) key: PeerKey,
+    pub(crate) rows: u32,
     /// The tokens that had been counted without it.
-    pub since: u64,
+    pub(crate) since: u64,
 }
 
 impl ControlPage {
-    /// The sites that have been counted, ascending by key.
-    pub(crate) fn sites(&self) -> &[Site] {
-        self.extensions().map_or(&[], |extensions| &extensions.sites)
-    }
-
     /// Lists a site, unless it is listed already or the list is full.
     pub(crate) fn add_site(&mut self, key: PeerKey, rows: u32) {
-        if let Err(at) = self.sites().binary_search_by_key(&key, |site| site.key)
-            && self.sites().len() < MAX_MEMBERS
+        if let Err(at) = self.sites.binary_search_by_key(&key, |site| site.key)
+            && self.sites.len() < MAX_MEMBERS
         {
             let site = Site { key, rows, since: self.counted_tokens };
-            self.change_extensions(|extensions| extensions.sites.insert(at, site));
+            self.sites.insert(at, site);
         }
     }
 
     /// After a rollback to `tokens`, the sites that came later take part from there on.
     pub(super) fn rewind_sites(&mut self, tokens: u64) {
-        if !self.sites().is_empty() {
-            self.change_extensions(|extensions| {
-                extensions.sites.iter_mut().for_each(|site| site.since = site.since.min(tokens));
-            });
-        }
+        self.sites.iter_mut().for_each(|site| site.since = site.since.min(tokens));
     }
 }

@@ -8,7 +8,7 @@ use crate::basics::identity::PeerKey;
 
 /// A member's upload bandwidth.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub(super) struct Uplink {
+pub struct Uplink {
     member: PeerKey,
     /// Bytes per second; zero once the member has lost a seat by silence.
     rate: u64,
@@ -24,12 +24,8 @@ pub(crate) fn can_serve_all(voter: u64, usual: u64, members: u64, voters: u64) -
 }
 
 impl ControlPage {
-    fn uplinks(&self) -> &[Uplink] {
-        self.extensions().map_or(&[], |extensions| &extensions.uplinks)
-    }
-
     fn uplink_of(&self, key: &PeerKey) -> Option<Uplink> {
-        let all = self.uplinks();
+        let all = &self.uplinks;
         all.binary_search_by_key(key, |uplink| uplink.member).ok().map(|at| all[at])
     }
 
@@ -47,7 +43,7 @@ impl ControlPage {
     /// The lower median of the known bandwidths, or zero without any.
     pub(crate) fn usual_uplink(&self) -> u64 {
         let mut rates: Vec<u64> =
-            self.uplinks().iter().map(|uplink| uplink.rate).filter(|rate| *rate > 0).collect();
+            self.uplinks.iter().map(|uplink| uplink.rate).filter(|rate| *rate > 0).collect();
         rates.len().checked_sub(1).map_or(0, |last| *rates.select_nth_unstable(last / 2).1)
     }
 
@@ -61,32 +57,26 @@ impl ControlPage {
 
     /// Whether the voters were fast when a stream's open slot opened.
     pub(crate) fn is_fast_slot(&self, stream: u16) -> bool {
-        self.extensions().is_some_and(|extensions| extensions.fast_streams.contains(&stream))
+        self.fast_streams.contains(&stream)
     }
 
     /// Records that for the slot that opens now.
     pub(crate) fn note_fast_slot(&mut self, stream: u16) {
         let is_fast = self.has_fast_voters();
-        self.change_extensions(|extensions| {
-            extensions.fast_streams.retain(|other| *other != stream);
-            extensions.fast_streams.extend(is_fast.then_some(stream));
-            extensions.fast_streams.sort_unstable();
-        });
+        self.fast_streams.retain(|other| *other != stream);
+        self.fast_streams.extend(is_fast.then_some(stream));
+        self.fast_streams.sort_unstable();
     }
 
     pub(crate) fn set_uplink(&mut self, member: PeerKey, rate: u64) {
         let uplink = Uplink { member, rate, height: self.height };
-        self.change_extensions(|extensions| {
-            match extensions.uplinks.binary_search_by_key(&member, |uplink| uplink.member) {
-                Ok(at) => extensions.uplinks[at] = uplink,
-                Err(at) => extensions.uplinks.insert(at, uplink),
-            }
-        });
+        match self.uplinks.binary_search_by_key(&member, |uplink| uplink.member) {
+            Ok(at) => self.uplinks[at] = uplink,
+            Err(at) => self.uplinks.insert(at, uplink),
+        }
     }
 
     pub(super) fn forget_uplink(&mut self, key: &PeerKey) {
-        if self.uplink_of(key).is_some() {
-            self.change_extensions(|extensions| extensions.uplinks.retain(|uplink| uplink.member != *key));
-        }
+        self.uplinks.retain(|uplink| uplink.member != *key);
     }
 }

@@ -93,7 +93,7 @@ pub fn check_change(
         Change::Period(steps) => check_period(&charter.manifest, steps),
         Change::Ban(key) => check_revocation(charter, control, by, key).map(drop),
         Change::Owner(key) => {
-            need(control.handovers().len() < MAX_HANDOVERS, "the limit on handovers has been reached")?;
+            need(control.handovers.len() < MAX_HANDOVERS, "the limit on handovers has been reached")?;
             need(
                 control.has_part(&key) && !control.convicted.contains(&key),
                 "the new owner must be a member",

@@ -272,13 +272,10 @@ fn book(
     counted: &[Counted],
 ) {
     control.closed[usize::from(slot.stream)] += 1;
-    if charter.features.fast_rounds.is_some() {
+    if charter.manifest.fast_rounds.is_some() {
         control.note_fast_slot(slot.stream);
     }
-    if control.gathered().is_some() || control.roster().is_some() {
-        control.more().gathered = None;
-        control.change_extensions(|extensions| extensions.roster = None);
-    }
+    (control.gathered, control.roster) = (None, None);
     let keys: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
     control.note_counted(usize::from(slot.stream), selected, &keys);
     if slot.stream != 0 {

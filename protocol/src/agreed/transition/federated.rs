@@ -163,6 +163,6 @@ fn parts<'a>(
     control: &'a mut ControlPage,
 ) -> Result<(Rules, &'a mut Coordination), &'static str> {
     let rules = charter.manifest.method.fedcompass().map(FedCompass::rules);
-    let known = control.federation.as_mut().and_then(|federation| federation.coordination.as_mut());
+    let known = control.coordination.as_mut();
     rules.zip(known).ok_or("this session does not accept asynchronous updates")
 }

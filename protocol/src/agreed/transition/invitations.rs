@@ -3,7 +3,7 @@
 use super::statements::MAX_CONVICTED;
 use crate::agreed::block::{Admittance, Grant, Guest, Revocation, Role};
 use crate::agreed::charter::Charter;
-use crate::agreed::membership::{ControlPage, Federation};
+use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
 /// The limit on used single-use tickets, since they are part of every state.
@@ -35,7 +35,7 @@ pub fn check_invited(
     // An established member can still use the invitation of a former owner who has been banned.
     let is_returning = charter.features.recovery && control.is_established(&joiner);
     let owners = || charter.issuers(control).chain(charter.owners(control).filter(|_| is_returning));
-    let issuers = owners().chain(control.delegates().iter().copied());
+    let issuers = owners().chain(control.delegates.iter().copied());
     let of_group = || group_grant(charter, admittance, joiner).map(|(grant, _)| (grant, creator));
     let granted = admittance.grant_by(charter.session, issuers, joiner).or_else(of_group);
     // Other sessions may have members whose release does not know these tickets.
@@ -49,15 +49,15 @@ pub fn check_invited(
             return Err("the invitation was revoked");
         }
     }
-    let is_delegate = control.delegates().binary_search(&joiner).is_ok();
+    let is_delegate = control.delegates.binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
         _ if grant.role == Role::Invite && !owners().any(|key| key == issuer) => {
             Err("only the session's creator can allow others to invite")
         }
-        _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {
+        _ if grant.role == Role::Invite && !is_delegate && control.delegates.len() >= MAX_DELEGATES => {
             Err("the limit on members who may invite has been reached")
         }
-        None if grant.guest == Guest::One && control.used().len() >= MAX_USED => {
+        None if grant.guest == Guest::One && control.used.len() >= MAX_USED => {
             Err("the limit on used invitations has been reached")
         }
         _ => Ok((grant, issuer)),
@@ -93,7 +93,7 @@ pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) ->
 /// Records the use of a single-use ticket, and the member's permission to vote or invite.
 pub(super) fn note_grant(control: &mut ControlPage, grant: Grant, ticket: PeerKey, joiner: PeerKey) {
     if grant.guest == Guest::One {
-        let used = &mut control.federation.get_or_insert_with(Federation::default).used;
+        let used = &mut control.used;
         if let Err(at) = used.binary_search_by(|(other, _)| other.cmp(&ticket)) {
             used.insert(at, (ticket, joiner));
         }
@@ -107,12 +107,13 @@ pub(super) fn forget_role(control: &mut ControlPage, key: PeerKey) {
 }
 
 fn note_role(control: &mut ControlPage, role: Role, key: PeerKey) {
-    // If no member has such a role, the page omits the field.
-    if control.may_vote().binary_search(&key).is_ok() != (role >= Role::Vote) {
-        toggle(&mut control.more().may_vote, key);
+    if control.may_vote.binary_search(&key).is_ok() != (role >= Role::Vote) {
+        control.use_long_layout();
+        toggle(&mut control.may_vote, key);
     }
-    if control.delegates().binary_search(&key).is_ok() != (role >= Role::Invite) {
-        toggle(&mut control.more().delegates, key);
+    if control.delegates.binary_search(&key).is_ok() != (role >= Role::Invite) {
+        control.use_long_layout();
+        toggle(&mut control.delegates, key);
     }
 }
 
@@ -127,7 +128,7 @@ fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
 /// Whether this peer may issue invitations.
 #[doc(hidden)]
 pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
-    charter.issuers(control).any(|issuer| issuer == *key) || control.delegates().binary_search(key).is_ok()
+    charter.issuers(control).any(|issuer| issuer == *key) || control.delegates.binary_search(key).is_ok()
 }
 
 /// Whether a member may take a seat. In a closed session, only initial voters and members with that role
@@ -135,7 +136,7 @@ pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bo
 pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerKey) -> bool {
     !charter.is_closed()
         || charter.founding_seats().contains(member)
-        || control.may_vote().binary_search(member).is_ok()
+        || control.may_vote.binary_search(member).is_ok()
 }
 
 /// The member or invitation that a valid revocation names.
@@ -171,7 +172,7 @@ pub fn check_revocation(
     }
     let others = control.seats.iter().filter(|seat| **seat != key && control.seat_of(seat).is_some());
     let is_needed = control.seat_of(&key).is_some() && others.count() < charter.quorum(control.seats.len());
-    if charter.features.owner.is_some() && is_needed {
+    if charter.manifest.owner.is_some() && is_needed {
         return Err("the other voters would have no quorum without that one");
     }
     if is_delegate && (control.has_part(&key) || may_invite(charter, control, &key)) {

@@ -101,7 +101,8 @@ pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Ros
     if usize::from(roster.threshold) != masking::threshold(selected.len()) {
         return Err(Invalid::Masked("the roster's threshold does not match the number of sampled sites"));
     }
-    control.change_extensions(|extensions| extensions.roster = Some(roster.clone()));
+    control.use_long_layout();
+    control.roster = Some(roster.clone());
     Ok(())
 }
 
@@ -134,7 +135,8 @@ pub(super) fn gather(charter: &Charter, control: &mut ControlPage, closing: &Clo
     if closing.counted.len() < fewest(control) {
         return Err(Invalid::Masked("the sum has too few contributions to hide each of them"));
     }
-    control.more().gathered = Some(closing.clone());
+    control.use_long_layout();
+    control.gathered = Some(closing.clone());
     Ok(())
 }
 

@@ -300,7 +300,7 @@ fn plan(
 fn check_recovery(before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
     let invalid = |reason| Err(Invalid::Statement { item: 0, reason });
     let rest = match items {
-        [Item::Reset(_), rest @ ..] if change_requests(rest).eq(before.handovers()) => rest,
+        [Item::Reset(_), rest @ ..] if change_requests(rest).eq(&before.handovers) => rest,
         [Item::Reset(_), ..] => return invalid("the reset does not list the handovers"),
         _ if change_requests(items).any(|request| request.content.change.rollback().is_some()) => items,
         _ => return Ok(()),

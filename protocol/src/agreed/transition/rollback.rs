@@ -53,8 +53,7 @@ impl Rollback {
         if charter.rewinds_schedule(control) {
             control.rewind_schedule(self.tokens);
         }
-        let coordination =
-            control.federation.as_mut().and_then(|federation| federation.coordination.as_mut());
+        let coordination = control.coordination.as_mut();
         match coordination.zip(charter.manifest.method.fedcompass()) {
             Some((known, method)) => known.schedule.restart(&method.rules(), known.now()),
             None => control.skip_open_slots(charter.leases(control)),

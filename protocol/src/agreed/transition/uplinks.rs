@@ -14,7 +14,7 @@ pub(crate) fn check_uplink(
     at: Height,
     statement: &Signed<ChangeRequest>,
 ) -> Result<u64, &'static str> {
-    let rate = statement.content.uplink().filter(|_| charter.features.fast_voters);
+    let rate = statement.content.uplink().filter(|_| charter.manifest.fast_voters);
     let rate = rate.filter(|rate| *rate > 0).ok_or("this session takes no such statement")?;
     let member = control.member(&statement.by).ok_or("the key is not a member")?;
     let ChangeRequest { number, height, .. } = statement.content;

@@ -41,7 +41,7 @@ impl FromStr for Version {
 }
 
 /// A value that is encoded as a list of extensions.
-pub(crate) trait Extensible: Clone + Default {
+pub(crate) trait Extensible: Default {
     /// All fields that this release knows. Released names and versions never change.
     fn fields(&mut self) -> Vec<Field<'_>>;
 }
@@ -80,11 +80,11 @@ struct Entry {
 }
 
 /// Encodes the fields that differ from their defaults, ascending by name.
-pub(crate) fn encode<E: Encoder>(value: &impl Extensible, encoder: &mut E) -> Result<(), EncodeError> {
+pub(crate) fn encode<E: Encoder>(mut value: impl Extensible, encoder: &mut E) -> Result<(), EncodeError> {
     let entry = |Field { name, since, value }: Field| {
         Some(Entry { name: name.into(), needs: since, value: value.write()? })
     };
-    let mut entries: Vec<Entry> = value.clone().fields().into_iter().filter_map(entry).collect();
+    let mut entries: Vec<Entry> = value.fields().into_iter().filter_map(entry).collect();
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     entries.encode(encoder)
 }

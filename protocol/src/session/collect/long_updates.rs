@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Collect;
 use crate::agreed::transition::UpdateSizes;
 use crate::session::context::Context;
-use crate::session::extended::ExtendedOutput;
+use crate::session::event::Output;
 use crate::session::machines::recent_norms::RecentNorms;
 
 /// By stream: its recent rounds, and the latest slot that has been reported.
@@ -35,11 +35,11 @@ impl Collect {
             let reason = "it is far longer than the updates of recent rounds";
             self.slots.reject(slot, &largest, reason.into());
             cx.warn(format!("an update of {} is left out: {reason}", largest.short()));
-            cx.output_extended(ExtendedOutput::Clipped(largest));
+            cx.output(Output::Clipped(largest));
             return false;
         }
         if reported.replace(slot.ordinal) != Some(slot.ordinal) && occasion != Occasion::Replay {
-            clipped.into_iter().for_each(|member| cx.output_extended(ExtendedOutput::Clipped(member)));
+            clipped.into_iter().for_each(|member| cx.output(Output::Clipped(member)));
             if slot.stream == 0 {
                 self.empty_updates.observe(cx, empty);
                 self.long_gradients.observe(cx, &long_gradients);

@@ -11,7 +11,7 @@ impl Collect {
     /// offered it only if no voter is in reach: nothing is known about their links, and a push that hangs delays the slot.
     pub fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
         let mut circle = self.circle_after(cx, &cx.me);
-        if (cx.charter.features.forwarding || cx.charter.features.fast_voters) && !circle.is_empty() {
+        if (cx.charter.manifest.forwarding || cx.charter.manifest.fast_voters) && !circle.is_empty() {
             // The voters' keys are not evenly spaced, so they take turns, and a faulty one cannot keep holding up one member.
             let turn = cx.state.control.index_of(&cx.me).unwrap_or(0) + cx.height() as usize;
             let first = turn % circle.len();

@@ -8,7 +8,7 @@ use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::basics::rate::Rate;
 use crate::session::context::{Context, MAX_IN_REACH};
-use crate::session::extended::{ExtendedMessage, ExtendedOutput};
+use crate::session::message::Message;
 
 /// A straggler is reported if it still misses slots this many rounds after its timeout.
 const LATE_ROUNDS: u32 = 6;
@@ -31,7 +31,7 @@ impl SlowLinks {
         if self.note(cx, peer) {
             let owner = cx.charter.administrator(&cx.state.control).filter(|key| cx.connected.contains(key));
             let to = owner.into_iter().chain([peer]).collect();
-            cx.output_extended(ExtendedOutput::Send(to, ExtendedMessage::TooSlow(peer)));
+            cx.send(to, Message::TooSlow(peer));
         }
     }
 

@@ -11,7 +11,6 @@ use crate::basics::identity::{Domain, PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::collect::blobs::Blobs;
 use crate::session::context::{Context, MAX_PENDING};
-use crate::session::extended::{ExtendedMessage, ExtendedOutput};
 use crate::session::message::Message;
 
 #[derive(Debug, Default)]
@@ -44,14 +43,19 @@ impl Changes {
             .sort_by_key(|change| (matches!(change, Change::Owner(_)), matches!(change, Change::Ban(_))));
         self.asked_at = (cx.state.control.changes().len(), cx.height());
         if !self.submit(cx) && had_others {
-            self.withdrawn(cx.me);
+            self.group_received(cx, cx.me, Vec::new());
             self.send(cx, Vec::new());
         }
     }
 
-    /// Forgets the changes that this peer has signed.
-    pub fn withdrawn(&mut self, by: PeerKey) {
-        self.next.retain(|request| request.by != by);
+    /// Takes changes that belong together. An empty list withdraws the sender's earlier ones.
+    pub fn group_received(&mut self, cx: &Context, from: PeerKey, requests: Vec<Signed<ChangeRequest>>) {
+        if requests.is_empty() {
+            self.next.retain(|request| request.by != from);
+        // Another sender could have left some of them out.
+        } else if requests.iter().all(|request| request.by == from) {
+            self.received(cx, requests);
+        }
     }
 
     pub fn received(&mut self, cx: &Context, requests: Vec<Signed<ChangeRequest>>) {
@@ -111,10 +115,7 @@ impl Changes {
     fn send(&mut self, cx: &mut Context, requests: Vec<Signed<ChangeRequest>>) {
         match &requests[..] {
             [one] => cx.send(cx.other_voters(), Message::Change(one.clone())),
-            all => cx.output_extended(ExtendedOutput::Send(
-                cx.other_voters(),
-                ExtendedMessage::Changes(all.to_vec()),
-            )),
+            all => cx.send(cx.other_voters(), Message::Changes(all.to_vec())),
         }
         self.received(cx, requests);
     }

@@ -38,7 +38,7 @@ impl Decide {
         let mut items = match reset {
             Some(reset) => [Item::Reset(reset)]
                 .into_iter()
-                .chain(control.handovers().iter().cloned().map(Item::Change))
+                .chain(control.handovers.iter().cloned().map(Item::Change))
                 .collect(),
             None if rolls_back && control.gathered().is_none() => changes,
             None if stands_alone => closings,

@@ -5,7 +5,6 @@ use crate::basics::identity::PeerKey;
 use crate::basics::rate::Rate;
 use crate::basics::time::Time;
 use crate::session::Session;
-use crate::session::extended::{ExtendedMessage, ExtendedOutput};
 use crate::session::message::Message;
 
 impl Session {
@@ -61,7 +60,7 @@ impl Session {
         let skipped = contribute.keep_time(now, cx);
         for slot in &skipped {
             collect.slots.skipped(cx.ground(), cx.me, *slot);
-            cx.output_extended(ExtendedOutput::Send(cx.other_voters(), ExtendedMessage::Skip(*slot)));
+            cx.send(cx.other_voters(), Message::Skip(*slot));
         }
         if !skipped.is_empty() {
             self.vote(now);

@@ -63,7 +63,7 @@ impl Session {
         self.pass_on(now, product);
     }
 
-    pub(super) fn remainder_done(&mut self, now: Time, slot: Option<Slot>, done: WorkDone) {
+    pub(in crate::session) fn remainder_done(&mut self, now: Time, slot: Option<Slot>, done: WorkDone) {
         let product =
             self.contribute.remainder_done(now, &mut self.cx, self.participation.is_stopping(), slot, done);
         self.pass_on(now, product);

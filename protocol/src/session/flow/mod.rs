@@ -4,7 +4,6 @@
 mod attendance;
 mod commit;
 mod contribution;
-mod extended;
 mod peers;
 mod recovery;
 mod trainer;

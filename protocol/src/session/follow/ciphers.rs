@@ -168,9 +168,7 @@ mod tests {
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         let admission = Admission::Invitation { issuer: creator.key() };
         let mut manifest = Manifest { name: "plays".into(), rules: EXTENSIBLE_RULES, admission, ..manifest };
-        let mut extensions = manifest.extensions();
-        extensions.invited_readers = true;
-        manifest.set_extensions(extensions);
+        manifest.invited_readers = true;
         let charter = Charter::new(manifest).unwrap();
         let (ciphers, first, state) =
             (Ciphers::new(&charter), Cipher::new(&charter, None), charter.genesis_state());

@@ -85,7 +85,7 @@ impl Swarm {
         // The last peers get their first offer when the copies have doubled often enough.
         let doublings = cx.state.control.members.len().max(2).ilog2();
         let patience = LEAST_WAIT + Span(transfer_time(cx, &needed).times(doublings.into()).0 / 2);
-        // Peers of earlier releases never answer.
+        // A neighbour that has never answered gets only a short wait.
         let first = if chosen.iter().any(|key| self.known.contains_key(key)) || !block.result().is_empty() {
             patience
         } else {

@@ -120,7 +120,7 @@ impl Speeds {
         // The result of a lone member with a seed must not depend on timing.
         let mut rounds = charter
             .timed_rounds(control)
-            .filter(|_| !charter.features.repeatable || control.members.len() > 1)?;
+            .filter(|_| !charter.manifest.repeatable || control.members.len() > 1)?;
         if self.members() <= FEW_MEMBERS && has_newcomer(charter, control) {
             // It idles until it is selected, and has few samples until it is counted. It may be much faster than all others.
             rounds.steps = 1;

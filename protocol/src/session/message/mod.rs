@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod credit;
+mod download;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,10 @@ use crate::agreed::membership::{Declaration, MAX_MEMBERS};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::wire::{WireError, decode, encode};
 use credit::{Credit, DisplayName};
+pub use download::DownloadState;
+
+/// A tag from this one on takes two bytes: this one, and the remainder.
+const LONG_TAGS: u8 = 40;
 
 /// A control-plane message.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -156,11 +161,40 @@ pub enum Message {
     Credit(Credit),
     /// A member declares its noise, or that validation has stopped improving (rules 6).
     Declare(Signed<Declaration>),
-    /// A table model's metrics on the sender's validation rows (rules 6), read by the driver.
-    Validation(Validation),
+    /// The metrics on the sender's validation rows, and those that its script has named, each as the bits of an f32.
+    Validation(Validation, Vec<(String, u32)>),
     /// The owner changes the session.
     #[doc(hidden)]
     Change(Signed<ChangeRequest>),
+    /// The sender will not be ready for this slot of a session with timed rounds, so the slot need not wait for it.
+    Skip(Slot),
+    /// Changes of the owner that enter one block together, or not at all. An empty list withdraws the sender's earlier ones.
+    Changes(Vec<Signed<ChangeRequest>>),
+    /// A voter has found that this peer cannot follow at the pace of the planned link. It goes to that peer and to the owner.
+    TooSlow(PeerKey),
+    /// A request of a joiner that is still getting the session's files. The driver answers it.
+    Downloading(DownloadState),
+    /// The answer to `Downloading`: some of the other joiners.
+    Downloaders(Vec<(PeerKey, DownloadState)>),
+    /// The owner's request before it makes a member the sole voter. The driver answers it.
+    GetUnreached,
+    /// The answer to `GetUnreached`: up to 16 of the active members with which the sender has no data connection.
+    Unreached(Vec<PeerKey>),
+}
+
+/// What a message says about a site's data. The site logs it before the message is sent.
+#[derive(Clone, Copy, Debug)]
+pub enum Disclosure<'a> {
+    /// Validation metrics, with the named ones.
+    Validation(&'a Validation, &'a [(String, u32)]),
+    /// The metrics of an engine's last evaluation.
+    HeldOut(&'a HeldOut),
+    /// The sender's display name.
+    Name(&'a DisplayName),
+    /// A declaration, which may be another member's.
+    Declaration(&'a Signed<Declaration>),
+    /// A proposed block, which may contain declarations.
+    Block(&'a Block),
 }
 
 /// The metrics of a certified model on some validation rows. Each metric is the bits of an f32.
@@ -227,9 +261,80 @@ pub struct SnapshotOffer {
 }
 
 impl Message {
+    /// The most members in `Unreached`.
+    pub const MAX_UNREACHED: usize = 16;
+
     /// The canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        encode(self)
+        let mut bytes = encode(self);
+        if let Some(remainder) = bytes[0].checked_sub(LONG_TAGS) {
+            bytes.splice(..1, [LONG_TAGS, remainder]);
+        }
+        bytes
+    }
+
+    /// Whether it is sent after all other outputs of a call, and does not count as a voter's sign of life.
+    pub fn is_notice(&self) -> bool {
+        matches!(self, Message::Skip(_) | Message::Changes(_) | Message::TooSlow(_))
+    }
+
+    /// What it says about a site's data, unless that is logged elsewhere. Every message is named here, so that a new one does not
+    /// compile until this is decided.
+    pub fn disclosure(&self) -> Option<Disclosure<'_>> {
+        match self {
+            Message::Validation(metrics, named) => Some(Disclosure::Validation(metrics, named)),
+            Message::HeldOut(signed) => Some(Disclosure::HeldOut(&signed.content)),
+            Message::GetCredit(signed) => signed.as_ref().map(|signed| Disclosure::Name(&signed.content)),
+            Message::Declare(signed) => Some(Disclosure::Declaration(signed)),
+            Message::Propose { proposal: _, block } => Some(Disclosure::Block(block)),
+            // An announcement is logged when it is signed.
+            Message::Announce { announcement: _, mirrors: _, relay: _ } => None,
+            // The per-sample measurements of a slot are logged as one update.
+            Message::Samples { slot: _, step: _, bytes: _ }
+            | Message::List { slot: _, step: _, listed: _, bytes: _ } => None,
+            // These repeat statements that are logged already.
+            Message::Block(_)
+            | Message::Blocks(_)
+            | Message::Snapshot(_)
+            | Message::Statements(_)
+            | Message::Credit(_) => None,
+            // An audit reads the creator's schema from the manifest itself.
+            Message::Manifest(_) => None,
+            // These do not depend on a site's data. Spot checks are made only on a shared dataset.
+            Message::Vote(_)
+            | Message::Join(_)
+            | Message::Leave(_)
+            | Message::Hello { data: _, known: _ }
+            | Message::Head { height: _ }
+            | Message::GetBlocks { from: _ }
+            | Message::GetSnapshot { since: _ }
+            | Message::GetManifest
+            | Message::GetStatements
+            | Message::Presence(_)
+            | Message::Stand(_)
+            | Message::Reset(_)
+            | Message::GetPeers
+            | Message::Peers(_)
+            | Message::DialBack
+            | Message::Show(_)
+            | Message::Refused
+            | Message::Revoke(_)
+            | Message::Unmask(_)
+            | Message::Circle(_)
+            | Message::RoundKey(_)
+            | Message::DropOut { slot: _ }
+            | Message::Redeemed { ticket: _, guest: _ }
+            | Message::Pieces { height: _, missing: _ }
+            | Message::Finding(_)
+            | Message::Change(_)
+            | Message::Skip(_)
+            | Message::Changes(_)
+            | Message::TooSlow(_)
+            | Message::Downloading(_)
+            | Message::Downloaders(_)
+            | Message::GetUnreached
+            | Message::Unreached(_) => None,
+        }
     }
 
     /// The author and height, if it is a vote or a proposal.
@@ -252,7 +357,13 @@ impl Message {
     }
 
     fn bounded(what: &'static str, bytes: &[u8], limit: usize) -> Result<Message, WireError> {
-        let message: Message = decode(what, bytes, limit)?;
+        let message: Message = match *bytes {
+            [LONG_TAGS, remainder @ ..128, ref rest @ ..] => {
+                decode(what, &[&[LONG_TAGS + remainder], rest].concat(), limit)?
+            }
+            [LONG_TAGS..=u8::MAX, ..] => return Err(WireError::OutOfBounds { what, field: "tag" }),
+            _ => decode(what, bytes, limit)?,
+        };
         message.check_bounds(what)?;
         Ok(message)
     }
@@ -282,6 +393,10 @@ impl Message {
             Message::Reset(reset) if reset.content.seats.len() > MAX_SEATS => out("seats"),
             Message::Statements(statements) => check_statements(what, statements),
             Message::Credit(credit) if credit.totals.len() > MAX_MEMBERS => out("totals"),
+            Message::Downloading(state) if !state.is_bounded() => out("download"),
+            Message::Downloaders(all) if all.len() > DownloadState::MAX_LISTED => out("joiners"),
+            Message::Downloaders(all) if !all.iter().all(|(_, state)| state.is_bounded()) => out("download"),
+            Message::Unreached(members) if members.len() > Self::MAX_UNREACHED => out("members"),
             Message::Peers(peers) if peers.len() > limits::PEERS => out("peers"),
             Message::Peers(peers) if peers.iter().any(|peer| peer.addresses.len() > limits::ADDRESSES) => {
                 out("addresses")

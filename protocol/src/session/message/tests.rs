@@ -5,7 +5,7 @@ use crate::agreed::membership::{Declaration, Noise};
 use crate::session::credit::{Credit, DisplayName};
 use proptest::prelude::*;
 
-use super::{BlockReply, Introduction, Message, SnapshotOffer, Statements};
+use super::{BlockReply, DownloadState, Introduction, Message, SnapshotOffer, Statements};
 use crate::agreed::block::{
     Admittance, Announcement, Arrival, Block, Certificate, CertifiedBlock, Closing, Counted, Evidence, Item,
     Join, Leave, Merged, Payload, Presence, Proposal, Reset, Revocation, Roll, Seating, Slot, Stand, Step,
@@ -50,6 +50,27 @@ fn golden_bytes() {
     assert_eq!((Message::Show(admittance).to_bytes(), Message::Refused.to_bytes()), (golden, vec![25]));
     let hello = Message::Hello { data: vec!["a:1".into()], known: true };
     assert_eq!(hello.to_bytes(), [&[6, 1, 3][..], b"a:1", &[1]].concat());
+}
+
+#[test]
+fn tags_from_40_on_take_two_bytes() {
+    let state = DownloadState { addresses: vec!["a".into()], held: vec![5], claimed: vec![1] };
+    for (message, bytes) in [
+        (Message::Skip(Slot { stream: 1, ordinal: 7 }), vec![40, 0, 1, 7]),
+        (Message::Changes(Vec::new()), vec![40, 1, 0]),
+        (Message::TooSlow(PeerKey([9; 32])), [&[40, 2][..], &[9; 32]].concat()),
+        (Message::Downloading(state.clone()), vec![40, 3, 1, 1, b'a', 1, 5, 1, 1]),
+        (Message::Downloaders(Vec::new()), vec![40, 4, 0]),
+        (Message::GetUnreached, vec![40, 5]),
+        (Message::Unreached(Vec::new()), vec![40, 6, 0]),
+    ] {
+        assert_eq!(message.to_bytes(), bytes);
+        assert_eq!(Message::from_bytes(&bytes), Ok(message));
+    }
+    let too_long = Message::Downloading(DownloadState { held: vec![0; 1025], ..state }).to_bytes();
+    for bytes in [&too_long[..], &[40], &[45], &[40, 7], &[40, 255]] {
+        assert!(Message::from_bytes(bytes).is_err(), "{bytes:?}");
+    }
 }
 
 /// The rest of the messages, and everything that is signed inside them, by the same rules.
@@ -223,7 +244,10 @@ fn golden_bytes_of_federated_items() {
         balanced_accuracy: None,
         auc: Some(3),
     };
-    assert_eq!(Message::Validation(metrics).to_bytes(), [38, 9, 40, 1, 1, 2, 0, 1, 3]);
+    assert_eq!(
+        Message::Validation(metrics, vec![("f1".into(), 7)]).to_bytes(),
+        [38, 9, 40, 1, 1, 2, 0, 1, 3, 1, 2, b'f', b'1', 7]
+    );
     let mut credit = Credit { height: 9, ..Credit::default() };
     credit.totals.entry(PeerKey([8; 32])).or_default().tokens = 5;
     assert_eq!(Message::Credit(credit).to_bytes(), [&[36, 9, 1][..], &[8; 32], &[0, 5, 0]].concat());

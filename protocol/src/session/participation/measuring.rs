@@ -69,7 +69,7 @@ impl Measuring {
         pending: &mut Pending,
     ) {
         let control = &cx.state.control;
-        let may_measure = cx.charter.features.fast_voters
+        let may_measure = cx.charter.manifest.fast_voters
             && readiness.may_sign()
             && !readiness.replaying
             && !cx.is_complete();

@@ -130,7 +130,7 @@ impl Participation {
     /// do with the feature `fast_voters`.
     fn slots_before_standing(&self, cx: &Context) -> u32 {
         let manifest = &cx.charter.manifest;
-        if manifest.combine.encoding().is_none() || cx.charter.features.fast_voters {
+        if manifest.combine.encoding().is_none() || cx.charter.manifest.fast_voters {
             return 0;
         }
         let bytes = manifest.method.usual_bytes(cx.charter.lengths[0]).saturating_mul(1_000_000);
@@ -145,7 +145,7 @@ impl Participation {
 
     /// Whether this peer's pushes take over twice as long as on the planned link, and a second for their round trips.
     fn is_below_planned_link(&self, cx: &Context) -> bool {
-        let Some(budget) = cx.charter.link_budget.filter(|_| cx.charter.features.fast_voters) else {
+        let Some(budget) = cx.charter.link_budget.filter(|_| cx.charter.manifest.fast_voters) else {
             return false;
         };
         let push = cx.charter.share_of(0, budget.pushes(Load::of(&cx.state.control)));

@@ -9,7 +9,6 @@ use driftless_protocol::basics::identity::{Domain, Scope, Signed, Signer};
 use driftless_protocol::basics::positions::Positions;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::Record;
-use driftless_protocol::session::extended::ExtendedMessage;
 use driftless_protocol::session::message::{Message, Validation};
 use serde_json::{Value, json};
 
@@ -48,7 +47,11 @@ fn every_field_of_both_kinds_of_metrics_is_logged() {
     let expected = json!({
         "event": "metrics", "model_height": 3, "rows": 80, "loss": 0.5, "accuracy": 0.75, "balanced_accuracy": 0.625, "auc": 0.875,
     });
-    assert_logged(&metrics, Logged::from_message(&Message::Validation(metrics), CREATOR), &expected);
+    assert_logged(
+        &metrics,
+        Logged::from_message(&Message::Validation(metrics, Vec::new()), CREATOR),
+        &expected,
+    );
 
     let last = HeldOut { height: 3, loss: 0.5_f64.to_bits(), accuracy: Some(0.75_f64.to_bits()) };
     let expected = json!({
@@ -92,28 +95,6 @@ fn every_field_of_a_name_and_of_a_declaration_is_logged() {
         Logged::from_message(&Message::Declare(signed(&declaration)), CREATOR),
         &expected,
     );
-}
-
-/// No pattern in this crate can be exhaustive for these, so they are found by decoding each tag with zeros for its fields.
-#[test]
-fn only_one_extended_message_is_about_the_data_of_a_site() {
-    let decoded = |tag: u8| {
-        (0..1024)
-            .find_map(|zeros| ExtendedMessage::from_bytes(&[vec![40, tag], vec![0; zeros]].concat()).ok())
-    };
-    let is_logged = |message: &ExtendedMessage| matches!(message, ExtendedMessage::Metrics(..));
-    let all: Vec<ExtendedMessage> =
-        (0..16).filter_map(decoded).filter(|message| !is_logged(message)).collect();
-    let harmless = [
-        ExtendedMessage::Skip(Slot { stream: 0, ordinal: 0 }),
-        ExtendedMessage::Changes(Vec::new()),
-        ExtendedMessage::TooSlow(Default::default()),
-        ExtendedMessage::Downloading(Default::default()),
-        ExtendedMessage::Downloaders(Vec::new()),
-        ExtendedMessage::GetUnreached,
-        ExtendedMessage::Unreached(Vec::new()),
-    ];
-    assert_eq!(all, harmless, "a message that depends on a site's data needs an entry in its audit log");
 }
 
 #[test]

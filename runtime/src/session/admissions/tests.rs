@@ -2,9 +2,7 @@ use driftless_protocol::agreed::block::Role;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::manifest::{Admission, Data, Manifest, TABLE_RULES};
-use driftless_protocol::agreed::membership::{Federation, More};
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::basics::wire::Tail;
 use tempfile::TempDir;
 
 use super::*;
@@ -34,8 +32,7 @@ impl Ward {
         let manifest = Manifest { name: "ward".into(), rules: TABLE_RULES, admission, ..manifest };
         let charter = Arc::new(Charter::new(manifest).unwrap());
         let mut control = charter.genesis_control();
-        let more = Tail(Some(More { delegates: vec![delegate.key()], ..More::default() }));
-        control.federation = Tail(Some(Federation { more, ..Federation::default() }));
+        control.delegates = vec![delegate.key()];
         Ward { charter, control, creator, delegate, folders: tempfile::tempdir().unwrap() }
     }
 

@@ -8,7 +8,6 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::threads::{Task, Threads};
 use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
-use driftless_protocol::session::extended::ExtendedOutput;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::task::JoinSet;
@@ -23,13 +22,6 @@ impl Driver {
     pub(super) async fn act_on_outputs(&mut self) -> Result<(), DriverError> {
         while let Some(output) = self.session.poll_output() {
             self.act(output).await?;
-        }
-        while let Some(output) = self.session.poll_extended() {
-            match output {
-                ExtendedOutput::Send(to, message) => self.send_bytes(&to, &message.to_bytes()),
-                ExtendedOutput::Clipped(member) => self.count_clipped(member),
-                _ => {}
-            }
         }
         Ok(())
     }
@@ -81,6 +73,7 @@ impl Driver {
                 self.observe_loss(&event);
                 self.report(event).await;
             }
+            Output::Clipped(member) => self.count_clipped(member),
             Output::Finished(ending) => self.ended = Some(ending),
         }
         Ok(())
@@ -135,14 +128,10 @@ impl Driver {
             to.iter().for_each(|peer| self.ask(*peer, bytes.clone()));
             return;
         }
-        self.send_bytes(to, &bytes);
-    }
-
-    pub(super) fn send_bytes(&self, to: &[PeerKey], bytes: &[u8]) {
         let session = self.session_id();
         // The session may still list peers that have been removed.
         for peer in to.iter().filter(|peer| self.parts.members.hears(peer)) {
-            if let Err(error) = self.parts.control.send(session, *peer, bytes.to_vec()) {
+            if let Err(error) = self.parts.control.send(session, *peer, bytes.clone()) {
                 tracing::debug!(to = %peer.short(), %error, "cannot send a message");
             }
         }
@@ -214,7 +203,7 @@ impl Driver {
             let id = job.id;
             let mut read = |root: &Hash| reader.blob(root).map_err(|error| error.to_string());
             let result = job.compute(&mut read);
-            let _ = answers.blocking_send(Input::Computed { id, result });
+            let _ = answers.blocking_send(Input::Candidate { id, result });
         });
     }
 }

@@ -4,7 +4,6 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::HeldOut;
 use driftless_protocol::basics::identity::{Domain, Scope};
 use driftless_protocol::session::event::Record;
-use driftless_protocol::session::extended::ExtendedMessage;
 use driftless_protocol::session::message::Message;
 
 use super::Driver;
@@ -17,10 +16,7 @@ impl Driver {
     /// Logs what a message says about this site. Returns false if that fails, and the message must then not be sent.
     #[must_use]
     pub(super) fn log_message(&self, message: &Message) -> bool {
-        Logged::from_message(message, self.parts.control.key()).is_none_or(|entry| self.log_entry(entry))
-    }
-
-    fn log_entry(&self, entry: Logged) -> bool {
+        let Some(entry) = Logged::from_message(message, self.parts.control.key()) else { return true };
         let logged = self.parts.site.log(entry);
         logged
             .inspect_err(|error| tracing::warn!("a message is not sent, since it cannot be logged: {error}"))
@@ -45,11 +41,7 @@ impl Driver {
             let shared = small_counts::for_other_sites(metrics, confusion);
             let (to, plain) = (self.other_sites(), shared.message());
             let named = Vec::from_iter(shared.named.into_iter().map(|(name, value)| (name, value.to_bits())));
-            if named.is_empty() {
-                self.send(&to, &Message::Validation(plain));
-            } else if self.log_entry(Logged::from_metrics(&plain, &named)) {
-                self.send_bytes(&to, &ExtendedMessage::Metrics(plain, named).to_bytes());
-            }
+            self.send(&to, &Message::Validation(plain, named));
         }
     }
 

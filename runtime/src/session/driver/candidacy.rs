@@ -10,7 +10,7 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::membership::{ControlPage, Member};
 use driftless_protocol::session::event::{Command, Input};
-use driftless_protocol::session::extended::ExtendedMessage;
+use driftless_protocol::session::message::Message;
 use tokio::time::Instant;
 
 use super::Driver;
@@ -60,7 +60,7 @@ impl Driver {
         if !is_elected || control.seat_of(&me).is_some() {
             return None;
         }
-        let has_role = control.may_vote().contains(&me) || self.parts.charter.founding_seats().contains(&me);
+        let has_role = control.may_vote.contains(&me) || self.parts.charter.founding_seats().contains(&me);
         if self.parts.charter.is_closed() && control.has_part(&me) && !has_role {
             return Some(
                 "its invitation lacks the role for that; ask for one from `driftless invite --role vote`"
@@ -92,12 +92,12 @@ impl Driver {
     }
 
     /// The answer to the owner, who may be about to make this peer the sole voter. A bootstrap node's relay will do for that.
-    pub(super) fn unreached(&self) -> ExtendedMessage {
+    pub(super) fn unreached(&self) -> Message {
         let (me, routes) = (self.parts.control.key(), self.parts.plane.routes());
         let lacks_path = |member: &PeerKey| *member != me && !routes.contains_key(member);
         let members = self.session.state().control.members.iter().filter(|member| is_active(member));
         let members = members.map(|member| member.key).filter(lacks_path);
-        ExtendedMessage::Unreached(members.take(ExtendedMessage::MAX_UNREACHED).collect())
+        Message::Unreached(members.take(Message::MAX_UNREACHED).collect())
     }
 }
 

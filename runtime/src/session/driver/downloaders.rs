@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::session::extended::{DownloadState, ExtendedInput, ExtendedMessage};
+use driftless_protocol::session::event::Input;
+use driftless_protocol::session::message::DownloadState;
+use driftless_protocol::session::message::Message;
 
 use super::Driver;
 
@@ -50,7 +52,7 @@ impl Downloaders {
 
 impl Driver {
     /// Records a joiner's report, and answers with those of others.
-    pub(super) fn downloading(&mut self, from: PeerKey, mut state: DownloadState) -> ExtendedMessage {
+    pub(super) fn downloading(&mut self, from: PeerKey, mut state: DownloadState) -> Message {
         // Only the address that it is seen at is passed on, so that it cannot direct the others at a third party.
         let advertised = state.addresses.first().and_then(|text| text.parse::<SocketAddr>().ok());
         let seen =
@@ -58,12 +60,12 @@ impl Driver {
         state.addresses = seen.iter().map(ToString::to_string).collect();
         let (is_sharing, all) = (!state.held.is_empty(), &mut self.downloaders.all);
         if all.len() >= MOST && !all.contains_key(&from) {
-            return ExtendedMessage::Downloaders(Vec::new());
+            return Message::Downloaders(Vec::new());
         }
         all.insert(from, (state, Instant::now()));
         let others = if is_sharing { self.downloaders.around(from) } else { Vec::new() };
         self.follow_downloaders();
-        ExtendedMessage::Downloaders(others)
+        Message::Downloaders(others)
     }
 
     /// Forgets those that have joined or gone, and tells the session whether to wait for any.
@@ -87,7 +89,7 @@ impl Driver {
         }
         let has_any = !downloaders.all.is_empty();
         if std::mem::replace(&mut downloaders.has_any, has_any) != has_any {
-            self.session.handle_extended(self.now(), ExtendedInput::HasDownloaders(has_any));
+            self.feed(Input::HasDownloaders(has_any));
         }
     }
 

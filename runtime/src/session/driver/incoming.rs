@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::session::event::Input;
-use driftless_protocol::session::extended::{ExtendedInput, ExtendedMessage};
 use driftless_protocol::session::message::Message;
 
 use super::{Driver, NetEvent};
@@ -17,18 +16,7 @@ impl Driver {
                 Some(message) => self.message(from, &message, Some(id)),
                 None => self.parts.control.report(id, Verdict::Ignore),
             },
-            NetEvent::Message { from, bytes, gossip: None } => match ExtendedMessage::from_bytes(&bytes) {
-                Ok(ExtendedMessage::Metrics(metrics, named)) => {
-                    self.validation_received(from, metrics, named)
-                }
-                Ok(ExtendedMessage::TooSlow(peer)) if peer == self.parts.control.key() => {
-                    self.found_too_slow(from)
-                }
-                Ok(message) if self.parts.members.hears(&from) => {
-                    self.session.handle_extended(self.now(), ExtendedInput::Message(from, message))
-                }
-                _ => self.message(from, &bytes, None),
-            },
+            NetEvent::Message { from, bytes, gossip: None } => self.message(from, &bytes, None),
             NetEvent::Request { from, bytes, reply } => self.serve(from, &bytes, reply),
             NetEvent::Connected { peer, seen } => {
                 self.addresses.connected(peer, seen);
@@ -97,7 +85,8 @@ impl Driver {
                 tracing::debug!(from = %from.short(), "ignoring the message of a peer without an invitation");
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
-            Ok(Message::Validation(metrics)) => self.validation_received(from, metrics, Vec::new()),
+            Ok(Message::Validation(metrics, named)) => self.validation_received(from, metrics, named),
+            Ok(Message::TooSlow(peer)) if peer == self.parts.control.key() => self.found_too_slow(from),
             Ok(Message::DialBack) => self.dial_back(from),
             Ok(Message::Redeemed { ticket, guest }) => {
                 admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));

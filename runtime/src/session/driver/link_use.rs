@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::session::extended::{ExtendedInput, ExtendedMessage};
+use driftless_protocol::session::event::Input;
+use driftless_protocol::session::message::Message;
 use tokio::task::AbortHandle;
 
 use super::Driver;
@@ -81,8 +82,8 @@ impl Driver {
             return;
         }
         if self.link_use.is_slow() {
-            let finding = ExtendedMessage::TooSlow(self.parts.control.key());
-            return self.session.handle_extended(self.now(), ExtendedInput::Message(from, finding));
+            let message = Message::TooSlow(self.parts.control.key());
+            return self.feed(Input::Message { from, message });
         }
         self.warn_once(
             "this peer cannot follow the session, so its work is counted late or not at all. Its transfers are fast enough, so \

@@ -67,7 +67,7 @@ impl Members {
     ) -> Members {
         let method = &charter.manifest.method;
         // A method may use one blob length for a member's first contribution and another for later ones.
-        let fast = charter.features.fast_rounds.map(|fast| fast.update);
+        let fast = charter.manifest.fast_rounds.map(|fast| fast.update);
         let codecs = [
             method.codec(),
             method.codec_after(0),

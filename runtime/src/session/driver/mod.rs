@@ -335,10 +335,7 @@ impl Driver {
                 }
                 self.feed(input);
             }
-            Some(input) = ComputeWorker::finished(self.parts.worker.as_mut()) => {
-                let now = self.now();
-                self.session.handle_extended(now, input);
-            }
+            Some(input) = ComputeWorker::finished(self.parts.worker.as_mut()) => self.feed(input),
             () = ScriptPort::reported(self.parts.script.as_deref()) => {}
             Some(event) = channels.net.recv() => self.net_event(event),
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),

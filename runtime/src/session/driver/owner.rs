@@ -3,7 +3,6 @@
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::session::event::{Command, Event, Input};
-use driftless_protocol::session::extended::ExtendedInput;
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -28,7 +27,7 @@ impl Driver {
         match request {
             OwnerRequest::Changes(changes) => {
                 self.keep_before(&changes);
-                self.session.handle_extended(self.now(), ExtendedInput::Changes(changes))
+                self.feed(Input::Changes(changes))
             }
             OwnerRequest::Reset(chosen, answer) => {
                 let refusal = self.session.reset_refusal(self.now(), chosen.clone());

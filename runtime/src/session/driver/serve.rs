@@ -4,7 +4,6 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::limits;
 use driftless_protocol::agreed::membership::ControlPage;
-use driftless_protocol::session::extended::ExtendedMessage;
 use driftless_protocol::session::message::{BlockReply, Message, SnapshotOffer};
 
 use super::Driver;
@@ -15,15 +14,6 @@ use driftless_network::control::ReplyHandle;
 impl Driver {
     /// Answers one request on a thread that may block on the disk.
     pub(super) fn serve(&mut self, from: PeerKey, bytes: &[u8], reply: ReplyHandle) {
-        if let Ok(question) = ExtendedMessage::from_bytes(bytes) {
-            reply.send(match question {
-                _ if !self.parts.members.hears(&from) => Message::Refused.to_bytes(),
-                ExtendedMessage::Downloading(state) => self.downloading(from, state).to_bytes(),
-                ExtendedMessage::GetUnreached => self.unreached().to_bytes(),
-                _ => return,
-            });
-            return;
-        }
         let question = match Message::from_bytes(bytes) {
             Ok(question) => question,
             Err(error) => return tracing::debug!(from = %from.short(), %error, "ignoring an invalid request"),
@@ -38,6 +28,14 @@ impl Driver {
         }
         if shows && self.parts.members.checks_invitations() {
             self.greet(from);
+        }
+        if let Message::Downloading(state) = question {
+            reply.send(self.downloading(from, state).to_bytes());
+            return;
+        }
+        if question == Message::GetUnreached {
+            reply.send(self.unreached().to_bytes());
+            return;
         }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());
         if question == Message::GetPeers {

@@ -297,7 +297,7 @@ impl Driver {
     async fn stop_without_progress(&mut self) {
         let (control, charter, record) =
             (&self.session.state().control, &self.parts.charter, &self.validating.record);
-        let (patience, me) = (u32::from(charter.manifest.extensions().patience), self.parts.control.key());
+        let (patience, me) = (u32::from(charter.manifest.patience), self.parts.control.key());
         if !(1..=record.since_best).contains(&patience)
             || charter.owner(control) != Some(me)
             || charter.is_complete(control)

@@ -28,7 +28,7 @@ use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::Input;
-use driftless_protocol::session::extended::ExtendedMessage;
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use futures::future::BoxFuture;
 use libp2p::Multiaddr;
@@ -257,10 +257,9 @@ impl Node {
     /// The active members with which a member has no data connection, if it answers.
     #[doc(hidden)]
     pub async fn unreached_by(&self, session: Hash, member: PeerKey) -> Option<Vec<PeerKey>> {
-        let reply =
-            self.inner.control.request(session, member, ExtendedMessage::GetUnreached.to_bytes()).await;
-        match ExtendedMessage::from_bytes(&reply.ok()?).ok()? {
-            ExtendedMessage::Unreached(members) => Some(members),
+        let reply = self.inner.control.request(session, member, Message::GetUnreached.to_bytes()).await;
+        match Message::from_bytes(&reply.ok()?).ok()? {
+            Message::Unreached(members) => Some(members),
             _ => None,
         }
     }

@@ -98,7 +98,7 @@ impl SessionSeed {
         };
         let now = driftless_protocol::basics::time::Time(0);
         let (genesis, charter) = (self.genesis, self.charter.clone());
-        let mut session = Session::restore_with(
+        let mut session = Session::restore(
             now,
             self.charter,
             signer.clone(),

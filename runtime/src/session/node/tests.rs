@@ -292,9 +292,7 @@ async fn a_closed_session_answers_only_invited_peers() {
 async fn create_invited(folder: &Path) -> Ward {
     create(folder, |manifest, founder| {
         (manifest.rules, manifest.committee) = (EXTENSIBLE_RULES, Committee::Elected { founder });
-        let mut extensions = manifest.extensions();
-        (extensions.invited_readers, extensions.owner) = (true, Some(founder));
-        manifest.set_extensions(extensions);
+        (manifest.invited_readers, manifest.owner) = (true, Some(founder));
     })
     .await
 }

@@ -134,7 +134,7 @@ fn built_in(
         (Data::Rows(table), Some(schema)) => {
             let validator =
                 Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
-            let validator = validator.deciding_by(manifest.extensions().class_shares);
+            let validator = validator.deciding_by(manifest.class_shares.clone());
             Some(Arc::new(Mutex::new(validator)))
         }
         _ => None,

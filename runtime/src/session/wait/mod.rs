@@ -131,7 +131,7 @@ pub fn dependence(manifest: &Manifest, voters: usize, is_voter: bool) -> String 
     let features = manifest.features();
     let invited = if features.closed { "were invited with --role vote, " } else { "" };
     let slots = if features.quick_seats { "a few" } else { "64" };
-    let is_owners = voters == 1 && is_voter && features.owner.is_some();
+    let is_owners = voters == 1 && is_voter && manifest.owner.is_some();
     let handover = if is_owners {
         ". Until then the owner can hand the vote to a member with `driftless change --voter KEY`"
     } else {

@@ -127,9 +127,7 @@ fn counting_a_member_twice_or_an_unselected_or_banned_one_is_detected() {
 fn with_reserves_counted_newcomers_stay_and_the_others_get_a_quarter_of_the_free_positions() {
     let verdict = |has_reserves: bool, selected: [usize; 4]| {
         let mut setup = Setup::small(1, 8);
-        let mut extensions = setup.manifest.extensions();
-        extensions.reserves = has_reserves;
-        setup.manifest.set_extensions(extensions);
+        setup.manifest.reserves = has_reserves;
         (setup.manifest.rules, setup.manifest.max_contributors) = (EXTENSIBLE_RULES, 4);
         setup.manifest.admission = Admission::Invitation { issuer: setup.signers()[0].key() };
         let charter = Arc::new(Charter::new(setup.sealed_manifest()).unwrap());

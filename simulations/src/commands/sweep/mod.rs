@@ -57,12 +57,6 @@ pub struct Arguments {
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-}
-
-/// Further options of `sweep`. [`Arguments`] cannot gain fields, because other programs build it with a literal.
-#[doc(hidden)]
-#[derive(Debug, Default, clap::Args)]
-pub struct ExtraOptions {
     /// Run only the I-th of N parts of the sweep, where I is 1 to N, and write no report
     #[arg(long, value_name = "I/N")]
     shard: Option<Shard>,
@@ -76,12 +70,6 @@ pub struct ExtraOptions {
 /// # Errors
 /// The scenario or a field is invalid, or some runs failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    run_with(arguments, &ExtraOptions::default())
-}
-
-/// Like [`run`], with further options.
-#[doc(hidden)]
-pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), CommandError> {
     let path = &arguments.scenario;
     let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
@@ -99,7 +87,7 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
         return Err(CommandError::Usage(reason.into()));
     }
     // Every combination is checked before the first one runs.
-    let points = Point::all(&grid, extra.shard, path, &out).map_err(wrong)?;
+    let points = Point::all(&grid, arguments.shard, path, &out).map_err(wrong)?;
     for point in &points {
         folder::check(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
     }
@@ -112,7 +100,7 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
     points.iter().try_for_each(|point| point.take_back(&out)).map_err(CommandError::Failed)?;
     // This fails unless the folder is empty.
     let _ = std::fs::remove_dir(out.join(stored::OTHER_RUNS));
-    let runs = match &extra.merge[..] {
+    let runs = match &arguments.merge[..] {
         [] => runs::run_missing(points, &grid.axes, threads(arguments.threads)),
         folders => runs::merge(points, folders),
     };
@@ -123,7 +111,7 @@ pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), Comma
             eprintln!("{}: warning: {warning}", run.point.name);
         }
     }
-    let see = match extra.shard {
+    let see = match arguments.shard {
         Some(_) => {
             eprintln!(
                 "when all shards are done, run this command with --merge and their folders instead of --shard"

@@ -28,7 +28,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Duration of each run in virtual minutes
-    #[arg(long = "duration", alias = "lasting", value_name = "MINUTES", default_value_t = 60)]
+    #[arg(long = "duration", value_name = "MINUTES", default_value_t = 60)]
     pub lasting: u64,
     /// Use decoupled pacing: a slot closes soon after half of the selected peers have contributed
     #[arg(long)]
@@ -46,14 +46,6 @@ pub struct Arguments {
 const PUBLISHED: (f64, f64) = (0.88, 0.27);
 /// The lowest goodput in docs/research/benchmarks.md for each mean time between failures, rounded down to a percent.
 const LEAST_GOODPUT: [(f64, Span); 3] = [(0.97, FAILURES[0]), REQUIRED, (0.75, FAILURES[2])];
-
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An argument is out of range, or an invariant is violated.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
 
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let wrong = |what: &str| Err(CommandError::Usage(what.into()));

@@ -19,14 +19,6 @@ pub struct Arguments {
     pub periods: Vec<u32>,
 }
 
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
-
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let Arguments { choice, periods } = arguments;
     let mut all = Vec::new();

@@ -21,14 +21,6 @@ pub struct Arguments {
     pub seed: u64,
 }
 
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
-
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let cases = cells::rows(&CASES, |case| case.name, &arguments.rows)?;
     if !arguments.json {

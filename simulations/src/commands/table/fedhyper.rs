@@ -16,14 +16,6 @@ pub struct Arguments {
     pub choice: Choice,
 }
 
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
-
 /// An accuracy below this is that of a run that diverged. Chance is 0.1.
 const DIVERGED: f64 = 0.2;
 

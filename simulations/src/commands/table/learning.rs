@@ -21,16 +21,8 @@ pub struct Arguments {
     #[arg(long, default_value_t = TOKENS, value_parser = quantity::count)]
     pub tokens: u64,
     /// Fraction of the tokens over which the inner learning rate warms up
-    #[arg(long = "warmup", alias = "warm-up", value_name = "FRACTION", default_value_t = 0.1)]
+    #[arg(long = "warmup", value_name = "FRACTION", default_value_t = 0.1)]
     pub warm_up: f32,
-}
-
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
 }
 
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {

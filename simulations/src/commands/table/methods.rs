@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Try every learning rate in the row's grid, not only the best known
     #[arg(long)]
     pub grid: bool,
+    /// Try every row with 0.7, 1 and 1.4 times its outer learning rate
+    #[arg(long)]
+    pub tune: bool,
     /// Model to train
     #[arg(long, default_value = "gpt:tiny", value_parser = ["gpt:tiny", "gpt:small", "llama:tiny"])]
     pub model: String,
@@ -47,32 +50,18 @@ pub struct Arguments {
 type Cell = (&'static Row, f32, f32);
 
 /// The cells that are run for a row.
-fn cells_of(row: &'static Row, arguments: &Arguments, tune: bool) -> Vec<Cell> {
+fn cells_of(row: &'static Row, arguments: &Arguments) -> Vec<Cell> {
     let rates = if arguments.grid { row.rates } else { &row.rates[..1] };
-    let factors = if tune { outer_factors(row) } else { &[1.0] };
+    let factors = if arguments.tune { outer_factors(row) } else { &[1.0] };
     rates.iter().flat_map(|rate| factors.iter().map(move |outer| (row, *rate, *outer))).collect()
 }
 
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    run_with(arguments, false)
-}
-
-/// Like [`run`]. With `tune`, every row is tried with several outer learning rates.
-#[doc(hidden)]
-pub fn run_with(arguments: &Arguments, tune: bool) -> Result<(), CommandError> {
-    compare(arguments, tune).map(drop)
-}
-
-pub(super) fn compare(arguments: &Arguments, tune: bool) -> Result<Bounds, CommandError> {
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     if arguments.tokens == 0 {
         return Err(CommandError::Usage("--tokens must be at least 1".into()));
     }
     let rows = cells::rows(&ALL_ROWS, |row| row.name, &arguments.choice.rows)?;
-    let cells: Vec<Cell> = rows.iter().flat_map(|row| cells_of(row, arguments, tune)).collect();
+    let cells: Vec<Cell> = rows.iter().flat_map(|row| cells_of(row, arguments)).collect();
     let progress = Progress::new(arguments.tokens * (cells.len() * arguments.choice.seeds.len()) as u64);
     let data = Inputs::new(&arguments.data);
     let open =

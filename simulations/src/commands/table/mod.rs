@@ -23,6 +23,15 @@ use super::CommandError;
 /// Which table.
 #[derive(Debug, clap::Subcommand)]
 pub enum Table {
+    /// The speedup of several peers over one machine, with real training on home links
+    #[command(
+        after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe speedup is the \
+         time that one tuned machine needs to reach the peers' final validation loss, divided by the peers' time. The \
+         whole table takes about an hour on one core. --check requires speedups of 3.2, 10 and 18 for 4, 16 and 64 \
+         peers, and an estimate within 25%. With --from, it requires 0.9 for one peer. Four peers must reach 2 with lora, \
+         2.5 with lora-8b and 1.5 with full-0.6b, and 16 peers 3.5 with lora-8b."
+    )]
+    Worth(worth::Arguments),
     /// Bandwidth needed for a given compute utilization (Table 4 of the Streaming DiLoCo paper)
     #[command(name = "streaming-diloco-4")]
     #[command(
@@ -111,32 +120,17 @@ pub enum Table {
     Chaos(chaos::Arguments),
 }
 
-/// Computes the table and prints it.
+/// Computes the table and prints it. With `check`, a result that misses its bound is an error.
 ///
 /// # Errors
 /// A row is unknown, an argument is out of range, or a run failed.
-pub fn run(table: &Table) -> Result<(), CommandError> {
-    run_with(table, Options::default())
-}
-
-/// Further options of `table`, for which the public [`Table`] has no fields.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Options {
-    /// Fail if a result misses its bound.
-    pub check: bool,
-    /// Try every row of `methods` with several outer learning rates.
-    pub tune: bool,
-}
-
-/// Like [`run`], with further options.
-#[doc(hidden)]
-pub fn run_with(table: &Table, options: Options) -> Result<(), CommandError> {
+pub fn run(table: &Table, check: bool) -> Result<(), CommandError> {
     let bounds = match table {
+        Table::Worth(arguments) => return worth::run(arguments, check),
         Table::Utilization(arguments) => utilization::compare(arguments)?,
         Table::Traffic(arguments) => traffic::compare(arguments),
         Table::Learning(arguments) => learning::compare(arguments)?,
-        Table::Methods(arguments) => methods::compare(arguments, options.tune)?,
+        Table::Methods(arguments) => methods::compare(arguments)?,
         Table::Digits(arguments) => digits::compare(arguments)?,
         Table::OneByte(arguments) => one_byte::compare(arguments)?,
         Table::Ef21(arguments) => ef21::compare(arguments)?,
@@ -144,5 +138,5 @@ pub fn run_with(table: &Table, options: Options) -> Result<(), CommandError> {
         Table::Fedhyper(arguments) => fedhyper::compare(arguments)?,
         Table::Chaos(arguments) => chaos::compare(arguments)?,
     };
-    if options.check { bounds.check() } else { Ok(()) }
+    if check { bounds.check() } else { Ok(()) }
 }

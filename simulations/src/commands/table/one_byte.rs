@@ -19,14 +19,6 @@ pub struct Arguments {
     pub grid: bool,
 }
 
-/// Runs the table and prints it.
-///
-/// # Errors
-/// An unknown row, or a run that failed.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
-
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;

@@ -13,11 +13,6 @@ pub struct Arguments {
     pub json: bool,
 }
 
-/// Computes the table and prints it beside the paper's.
-pub fn run(arguments: &Arguments) {
-    compare(arguments);
-}
-
 pub(super) fn compare(arguments: &Arguments) -> Bounds {
     if !arguments.json {
         say!(

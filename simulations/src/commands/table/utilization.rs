@@ -20,14 +20,6 @@ pub struct Arguments {
     pub json: bool,
 }
 
-/// Computes the table and prints it beside the paper's.
-///
-/// # Errors
-/// A number of bits is out of range.
-pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    compare(arguments).map(drop)
-}
-
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let bits = Bits { full: arguments.bits, few: arguments.few_bits };
     if ![bits.full, bits.few].iter().all(|bits| (0.01..=64.0).contains(bits)) {

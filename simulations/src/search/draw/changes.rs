@@ -53,8 +53,7 @@ pub(super) fn changes(draw: &mut Draw) {
         faults
             .push((growing(setup, Time(random.below(FAULTS.0 / 2))), Fault::rollback(1 + random.below(10))));
     }
-    let mut extensions = setup.manifest.extensions();
-    (extensions.owner, extensions.recovery) = (Some(owners[0]), extensions.recovery || has_recovery);
-    draw.setup.manifest.set_extensions(extensions);
+    draw.setup.manifest.owner = Some(owners[0]);
+    draw.setup.manifest.recovery |= has_recovery;
     draw.setup.faults.extend(faults);
 }

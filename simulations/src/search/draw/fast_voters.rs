@@ -39,13 +39,11 @@ pub(super) fn fast_voters(seed: u64) -> Draw {
     (manifest.stop_at, manifest.snapshot_every) =
         (Some(2_400 * count as u64), [4, 16, 1_000][random.below(3) as usize]);
     manifest.set_owner(Some(creator));
-    let mut extensions = manifest.extensions();
-    (extensions.seats, extensions.fast_voters) = (Some(4), true);
-    extensions.fast_rounds = Some(FastRounds::new(ternary(768), ternary(520), Span::millis(100)));
+    (manifest.seats, manifest.fast_voters) = (Some(4), true);
+    manifest.fast_rounds = Some(FastRounds::new(ternary(768), ternary(520), Span::millis(100)));
     if random.chance(250) {
-        (extensions.reserves, manifest.max_contributors) = (true, count as u16 - 2);
+        (manifest.reserves, manifest.max_contributors) = (true, count as u16 - 2);
     }
-    manifest.set_extensions(extensions);
     methods::full_work(&mut setup);
     detection(&mut setup);
     setup.faults = faults::crashes(seed, count, random.below(8) as usize, FAULTS, Span::seconds(6));

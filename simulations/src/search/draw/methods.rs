@@ -100,10 +100,8 @@ pub(super) fn flexible_steps(setup: &mut Setup) {
     if !setup.manifest.method.is_lockstep() {
         return;
     }
-    let (mut random, mut extensions) =
-        (Random::new(setup.seed, "flexible steps"), setup.manifest.extensions());
-    extensions.flexible_steps = true;
-    setup.manifest.set_extensions(extensions);
+    let mut random = Random::new(setup.seed, "flexible steps");
+    setup.manifest.flexible_steps = true;
     // Lists are paced for the slowest link, on which a step may then take several times as long.
     if setup.manifest.slowest_link < 4_000 {
         setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 3);
@@ -120,30 +118,24 @@ pub(super) fn flexible_steps(setup: &mut Setup) {
 pub(super) fn outer_gain(setup: &mut Setup) {
     let manifest = &mut setup.manifest;
     let is_mean = matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
-    let mut extensions = manifest.extensions();
-    extensions.outer_gain = is_mean
+    manifest.outer_gain = is_mean
         && manifest.method.kept_in_theta().is_some()
         && Random::new(setup.seed, "outer gain").chance(500);
-    manifest.set_extensions(extensions);
 }
 
 /// Voters that encode the mean may forward the updates to each other.
 pub(super) fn forwarding(setup: &mut Setup) {
-    let mut extensions = setup.manifest.extensions();
-    extensions.forwarding =
+    setup.manifest.forwarding =
         setup.manifest.combine.encoding().is_some() && Random::new(setup.seed, "forwarding").chance(500);
-    setup.manifest.set_extensions(extensions);
 }
 
 /// Members' work may count in full, and most such sessions set their rounds by time.
 pub(super) fn full_work(setup: &mut Setup) {
     let (mut random, manifest) = (Random::new(setup.seed, "full work"), &mut setup.manifest);
-    let mut extensions = manifest.extensions();
-    extensions.full_work = random.chance(700);
+    manifest.full_work = random.chance(700);
     let rounds =
         TimedRounds::new(random.span(Span::millis(100), Span::seconds(2)), 1 + random.below(6) as u32);
-    extensions.timed_rounds = (extensions.full_work && random.chance(800)).then_some(rounds);
-    manifest.set_extensions(extensions);
+    manifest.timed_rounds = (manifest.full_work && random.chance(800)).then_some(rounds);
 }
 
 /// Voters may encode the mean. Such a session gets more peers without a seat, for its swarm.

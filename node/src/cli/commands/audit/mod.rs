@@ -144,7 +144,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
 /// The names of a script's buffers that the session averages.
 fn shared_buffers(folder: &SessionFolder, charter: &Charter) -> Result<Vec<String>, CommandError> {
     let manifest = &charter.manifest;
-    let Some(file) = manifest.origin.companions().filter(|_| manifest.extensions().statistics > 0) else {
+    let Some(file) = manifest.origin.companions().filter(|_| manifest.statistics > 0) else {
         return Ok(Vec::new());
     };
     let table = tensor_table::read(&folder.blobs().join(file.root.to_string()), manifest.own_parameters());

@@ -108,7 +108,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     }
     let tokenizer = offline.tokenizer();
     let mut companions = TextSettings::of(&offline)?.companions;
-    if let Some(file) = offline.charter.manifest.extensions().copied_files {
+    if let Some(file) = &offline.charter.manifest.copied_files {
         companions = companions.with_copies(&offline.folder.blobs().join(file.root.to_string()))?;
     }
     let precision = match options.dtype {

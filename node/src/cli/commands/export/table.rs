@@ -58,7 +58,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let measured =
         rows.filter(|_| !has_budget && !is_withheld).and_then(|rows| held_out(&rows, &mut predictor));
     let (quality, lines) = measured.map(|measured| shown_metrics(offline, measured)).unzip();
-    let class_shares = offline.charter.manifest.extensions().class_shares;
+    let class_shares = offline.charter.manifest.class_shares.clone();
     let folder = super::stage(offline, options)?;
     let put = |name: &str, bytes: &[u8]| {
         std::fs::write(folder.staging().join(name), bytes).map_err(files::failed(&out.join(name)))
@@ -174,7 +174,7 @@ fn usage(offline: &Offline, schema: &Schema) -> String {
     if schema.balanced && schema.outputs() > 1 {
         text.push_str(&format!("\n**Warning:** {OVERSAMPLED}.\n"));
     }
-    if let Some(shares) = manifest.extensions().class_shares {
+    if let Some(shares) = &manifest.class_shares {
         text.push_str(&format!(
             "\nThe predicted class is the one whose probability is highest relative to its frequency, which is {shares:?}.\n"
         ));

@@ -18,7 +18,7 @@ use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::script::Script;
 use crate::creation::source::{Source, recipe};
-use crate::creation::{compatibility, disclosure, forecast, outlook, successor};
+use crate::creation::{disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
@@ -163,9 +163,6 @@ fn create(
     {
         output.note(&note);
     }
-    if let Some(note) = compatibility::note(request, manifest) {
-        output.note(&note);
-    }
     Ok(created)
 }
 
@@ -213,10 +210,10 @@ async fn start(
 
 /// What another site adds to `join`, so that it has its own data and the creator's protection.
 fn join_flags(manifest: &Manifest, budget: Option<Budget>) -> String {
-    let recipe = manifest.extensions().recipe;
+    let recipe = manifest.recipe.as_ref();
     let data = manifest.data.is_private() && (!manifest.model.is_external() || recipe.is_some());
     let data = data.then(|| "--data FILE".into());
-    let base = recipe.filter(|_| manifest.extensions().hub_model.is_none()).map(|_| "--base FOLDER".into());
+    let base = recipe.filter(|_| manifest.hub_model.is_none()).map(|_| "--base FOLDER".into());
     let masks = manifest.features().round_keys.then(|| "--require-secure-aggregation".into());
     [data, base, budget.map(|budget| budget.flags()), masks]
         .into_iter()

@@ -192,14 +192,6 @@ pub(crate) struct Options {
     /// choice for more than 4 invited --peers, or else 16].
     #[arg(help_heading = "Manifest", long = "max-voters", value_name = "N", value_parser = clap::value_parser!(u8).range(4..=16))]
     pub seats: Option<u8>,
-    /// The protocol version, from 4 to 7. Peers of earlier releases can join only a session with a version that they
-    /// know [default: 7].
-    #[arg(help_heading = "Manifest", long, value_name = "N")]
-    pub rules: Option<u32>,
-    /// Create the session without rollbacks and the other means of recovery, which need Driftless 0.3.0. Members with 0.2.0 can then
-    /// join if --manifest or --from names a manifest or a session of that release.
-    #[arg(help_heading = "Manifest", long)]
-    pub no_recovery: bool,
     /// Read the whole configuration except the name from a TOML file, in the format of --print-manifest. The
     /// fields rules, seed, data, committee and admission are optional.
     #[arg(help_heading = "Manifest", long, value_name = "FILE")]

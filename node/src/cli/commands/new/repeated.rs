@@ -12,11 +12,9 @@ impl TableFlags {
     pub(super) fn agrees_with(&self, flag: &str, source: &Source) -> Option<bool> {
         match source {
             Source::Manifest(file) => self.agrees_with_data(flag, &file.data()?, file.has_class_shares()),
-            Source::Parent(parent) => self.agrees_with_data(
-                flag,
-                &parent.manifest.data,
-                parent.manifest.extensions().class_shares.is_some(),
-            ),
+            Source::Parent(parent) => {
+                self.agrees_with_data(flag, &parent.manifest.data, parent.manifest.class_shares.is_some())
+            }
             _ => None,
         }
     }

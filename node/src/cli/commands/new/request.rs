@@ -58,8 +58,6 @@ impl Options {
             hub_datasets: Vec::new(),
             validation: self.validation.value.clone(),
             seed: self.seed,
-            rules: self.rules,
-            declines_recovery: self.no_recovery,
             voters: self.committee.as_deref().map(voters).transpose()?,
             seats: self.seats,
             is_open: self.open,
@@ -128,10 +126,10 @@ impl Options {
     #[rustfmt::skip]
     fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let Options {
-            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _, no_recovery: _,
+            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
-            voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, rules, tensors, dataset_size,
+            voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, tensors, dataset_size,
             group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction, no_rate_scaling,
             table: TableFlags {
                 private: _,
@@ -154,7 +152,6 @@ impl Options {
             ("--validation", validation.value.is_some(), Scope::Validation),
             ("--epochs", epochs.is_some(), Scope::Epochs),
             ("--seed", seed.is_some(), Scope::Seed),
-            ("--rules", rules.is_some(), Scope::Rules),
             ("--secure-aggregation", *secure_aggregation, Scope::SecureAggregation),
             ("--method", method.is_some(), Scope::Method),
             ("--period", period.is_some(), Scope::Settings),

@@ -7,7 +7,9 @@ use super::*;
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::QuorumRule;
 use crate::basics::identity::Signer;
+use crate::method::{Clip, Method};
 use crate::method::{Combine, Ef21, MethodName, Overrun, SparseLoCo, StreamingDiLoCo};
+use crate::model::Model;
 
 fn tokenizer() -> DataFile {
     DataFile { name: "tokenizer.json".into(), length: 9, root: Hash::of(b"tokenizer") }
@@ -21,35 +23,20 @@ fn sample() -> Manifest {
     let Preset { model, method, training } = Manifest::preset("gpt:tiny").unwrap();
     let mut keys: Vec<PeerKey> = (1..=4).map(|n| Signer::from_seed([n; 32]).key()).collect();
     keys.sort();
+    let data = Data::Public {
+        files: vec![DataFile { name: "input.txt".into(), length: 1_115_394, root: Hash::of(b"file") }],
+        samples_per_epoch: 15_685,
+    };
+    // The file format's default rather than the preset's, because the pinned id was computed with it.
+    let preset = Preset { model, method, training: Training { warmup: 0.05, ..training } };
     Manifest {
         name: "tiny shakespeare".into(),
-        rules: RULES,
-        model,
-        tokenizer: None,
         seed: [7; 32],
         genesis: Hash::of(b"genesis"),
-        origin: Origin::Seed,
-        init_scale: 0.02,
-        method,
-        // The file format's default rather than the preset's, because the pinned id was computed with
-        // it.
-        training: Training { warmup: 0.05, ..training },
-        pacing: Pacing::Uniform,
-        committee: Committee::Named { keys, quorum: QuorumRule::TwoThirds },
-        admission: Admission::Open,
-        data: Data::Public {
-            files: vec![DataFile { name: "input.txt".into(), length: 1_115_394, root: Hash::of(b"file") }],
-            samples_per_epoch: 15_685,
-        },
         stop_at: Some(1_536_000),
         deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },
-        heartbeat: Span::seconds(60),
-        max_lag: 4,
-        max_contributors: 64,
-        snapshot_every: 16,
-        clip: None,
         combine: Combine::TrimmedMean { trim: 0.1 },
-        slowest_link: 125_000,
+        ..preset.manifest(Committee::Named { keys, quorum: QuorumRule::TwoThirds }, data)
     }
 }
 

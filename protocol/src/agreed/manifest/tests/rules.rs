@@ -4,13 +4,11 @@ use super::*;
 use crate::basics::wire::extensions;
 
 fn newest() -> Manifest {
-    sample().with_rules(None).unwrap()
+    sample().with_current_rules()
 }
 
 fn extended() -> Manifest {
-    let mut manifest = newest();
-    manifest.set_extensions(Extensions { example: Some(0.9), ..Extensions::default() });
-    manifest
+    Manifest { cooldown: Some(0.9), ..newest() }
 }
 
 /// The canonical bytes of `sample`, whose ID is pinned, under rules 7 with this list.
@@ -39,12 +37,12 @@ fn open(rules: u32) -> Manifest {
 
 #[test]
 fn the_encoding_of_rules_7_is_pinned() {
-    extensions::assert_well_declared::<Extensions>();
+    extensions::assert_well_declared::<fields::Extensions>();
     assert_eq!(newest().canonical_bytes(), with_list(&[0]));
-    // One entry: its name, version 0.1.0, and five bytes for Some(0.9).
+    // One entry: its name, version 0.2.0, and five bytes for Some(0.9).
     assert_eq!(
         extended().canonical_bytes(),
-        with_list(b"\x01\x07example\x00\x01\x00\x05\x01\x66\x66\x66\x3f")
+        with_list(b"\x01\x08cooldown\x00\x02\x00\x05\x01\x66\x66\x66\x3f")
     );
     for (manifest, header) in [(sample(), b"DLMF\x02"), (newest(), b"DLMF\x03")] {
         assert!(SignedManifest::seal(manifest, &creator()).unwrap().to_bytes().starts_with(header));
@@ -53,14 +51,9 @@ fn the_encoding_of_rules_7_is_pinned() {
     assert_eq!(control(newest()), [control(sample()), vec![2, 0]].concat());
 }
 
-/// `example` is declared in `extensions.rs` and nowhere else.
 #[test]
-fn a_new_field_is_signed_written_and_inherited() {
-    let mut manifest = extended();
-    manifest.set_origin(created().origin);
-    manifest.origin = manifest.origin.with_files(Some(tokenizer()), None);
-    assert_eq!((manifest.extensions().example, manifest.origin.parent()), (Some(0.9), Some(&parent())));
-    assert_eq!(manifest.origin.companions(), Some(&tokenizer()));
+fn an_extension_is_signed_and_written() {
+    let manifest = Manifest { origin: created().origin.with_files(Some(tokenizer()), None), ..extended() };
     for manifest in [newest(), extended(), manifest] {
         let bytes = SignedManifest::seal(manifest.clone(), &creator()).unwrap().to_bytes();
         assert_eq!(SignedManifest::open(&bytes, manifest.id()).unwrap().manifest(), &manifest);
@@ -69,9 +62,9 @@ fn a_new_field_is_signed_written_and_inherited() {
     let plain = newest().to_toml().unwrap();
     assert_eq!(
         extended().to_toml().unwrap(),
-        format!("{plain}\n[extensions.example]\nneeds = \"0.1.0\"\nvalue = 0.9\n")
+        format!("{plain}\n[extensions.cooldown]\nneeds = \"0.2.0\"\nvalue = 0.9\n")
     );
-    assert_eq!(Manifest::from_toml(&format!("extensions.example.value = 0.9\n{plain}")), Ok(extended()));
+    assert_eq!(Manifest::from_toml(&format!("extensions.cooldown.value = 0.9\n{plain}")), Ok(extended()));
     let older = Manifest { rules: STRICT_RULES, ..extended() }.check().unwrap_err();
     assert_eq!(older.to_string(), "manifest: rules is 6, but it must be 7 with extensions");
 }
@@ -86,9 +79,9 @@ fn an_unknown_extension_names_its_version_whatever_follows() {
     for error in [SignedManifest::from_bytes(&bytes).unwrap_err(), Manifest::from_toml(text).unwrap_err()] {
         assert!(error.to_string().starts_with(expected), "{error}");
     }
-    let misspelled = format!("extensions.exemple.value = 0.9\n{}", newest().to_toml().unwrap());
+    let misspelled = format!("extensions.coldown.value = 0.9\n{}", newest().to_toml().unwrap());
     let error = Manifest::from_toml(&misspelled).unwrap_err().to_string();
-    assert!(error.contains("did you mean `example`?"), "{error}");
+    assert!(error.contains("did you mean `cooldown`?"), "{error}");
 }
 
 #[test]
@@ -103,7 +96,7 @@ fn no_flipped_byte_of_an_extended_manifest_is_accepted() {
 
 #[test]
 fn rules_7_do_what_rules_6_do() {
-    let none = Features { seats: 16, ..Features::default() };
+    let none = Features::default();
     let site_weight = Some(crate::agreed::manifest::Weight::Equal);
     assert_eq!([open(RULES).features(), other().features()], [none; 2]);
     assert_eq!(table(TABLE_RULES).features(), Features { site_weight, ..none });
@@ -113,7 +106,6 @@ fn rules_7_do_what_rules_6_do() {
     );
     let strict = Features { revocation_by_issuer: true, declarations: true, ..none };
     let of_table = Features {
-        hashed_split: true,
         normalized_cells: true,
         validation: true,
         early_stopping: true,
@@ -124,16 +116,25 @@ fn rules_7_do_what_rules_6_do() {
     let of_open = Features { chunk_clipping: true, spot_checks: true, token_datasets: true, ..strict };
     for (manifest, expected) in [(table(STRICT_RULES), of_table), (open(STRICT_RULES), of_open)] {
         assert_eq!(manifest.features(), expected);
-        let charter = Charter::new(manifest.with_rules(None).unwrap()).unwrap();
+        let charter = Charter::new(manifest.with_current_rules()).unwrap();
         assert_eq!(charter.features, Features { extensions: true, ..expected });
     }
 }
 
 #[test]
-fn a_new_manifest_gets_older_rules_only_if_it_loses_nothing() {
-    let rules = |manifest: Manifest, requested| manifest.with_rules(requested).map(|moved| moved.rules);
-    assert_eq!([None, Some(4), Some(6)].map(|requested| rules(sample(), requested)), [Ok(7), Ok(4), Ok(6)]);
-    assert_eq!([rules(table(TABLE_RULES), None), rules(newest(), Some(6))], [Ok(5), Ok(6)]);
+fn the_current_rules_keep_the_reading_of_a_table() {
+    for (rules, is_old) in [(TABLE_RULES, true), (STRICT_RULES, false), (EXTENSIBLE_RULES, false)] {
+        let raised = table(rules).with_current_rules();
+        assert_eq!((raised.rules, raised.old_table_reading), (7, is_old));
+        assert_eq!(raised.features().normalized_cells, !is_old);
+        assert_eq!(raised.clone().with_current_rules(), raised);
+        raised.check().unwrap();
+    }
+    assert!(Manifest { old_table_reading: true, ..newest() }.check().is_err());
+}
+
+#[test]
+fn a_manifest_is_refused_under_rules_that_lack_its_features() {
     let encoded = Manifest { combine: "encoded-mean".parse().unwrap(), ..sample() };
     let mut patient = sample();
     let Method::TernLoCo(method) =
@@ -142,21 +143,15 @@ fn a_new_manifest_gets_older_rules_only_if_it_loses_nothing() {
         unreachable!()
     };
     patient.method = Method::TernLoCo(crate::method::TernLoCo { overrun: 9, ..method });
-    for (manifest, requested, reason) in [
+    for (manifest, rules, reason) in [
         (patient, 6, "7 with an overrun above 8"),
         (sample(), 8, "4 to 7"),
-        (sample(), 5, "4 or 7"),
         (encoded, 5, "6 or higher with an encoded mean"),
-        (open(STRICT_RULES), 4, "6 or higher for an open session"),
-        (Manifest { rules: TABLE_RULES, ..other() }, 4, "5 or higher for a session with private data"),
-        (Manifest { rules: STRICT_RULES, ..sample() }, 4, "6 or higher with a dataset"),
-        (table(STRICT_RULES), 5, "6 or higher for a new session on a table"),
-        (table(TABLE_RULES), 7, "5, because"),
-        (extended(), 6, "7 with extensions"),
+        (table(TABLE_RULES), 4, "5 or higher with a table schema"),
     ] {
-        let error = rules(manifest, Some(requested)).unwrap_err().to_string();
+        let error = Manifest { rules, ..manifest }.check().unwrap_err().to_string();
         assert!(
-            error.starts_with(&format!("manifest: rules is {requested}, but it must be {reason}")),
+            error.starts_with(&format!("manifest: rules is {rules}, but it must be {reason}")),
             "{error}"
         );
     }

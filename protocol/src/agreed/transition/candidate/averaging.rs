@@ -112,7 +112,7 @@ impl CandidateJob {
         let chunks = manifest.clip.filter(|_| self.charter.features.chunk_clipping);
         let encoding = self.charter.encoding_of(aggregation.slot.stream, aggregation.any_update());
         let (has_gain, has_full_weights) =
-            (self.charter.features.outer_gain, self.charter.features.full_weights);
+            (self.charter.manifest.outer_gain, self.charter.features.full_weights);
         let gradients = manifest.gradients();
         if contributions.is_empty()
             || chunks.is_none() && gradients.is_none() && encoding.is_none() && !has_gain && !has_full_weights
@@ -131,7 +131,7 @@ impl CandidateJob {
                 let mut mean = self.buffers.take(values);
                 let found = match gradients {
                     Some(gradients) => {
-                        let gradients = (gradients, manifest.extensions().bounded_gradients);
+                        let gradients = (gradients, manifest.bounded_gradients);
                         let (found, are_long) =
                             drift::mean(threads, rules, gradients, contributions, &arrays[0], &mut mean)?;
                         let members = aggregation.parts.iter().zip(are_long);

@@ -35,9 +35,7 @@ impl Steered {
         let admission = Admission::Invitation { issuer: creator };
         let mut manifest =
             Manifest { name: "steered".into(), rules: EXTENSIBLE_RULES, admission, ..manifest };
-        let mut extensions = manifest.extensions();
-        (extensions.owner, extensions.recovery) = (Some(creator), has_recovery);
-        manifest.set_extensions(extensions);
+        (manifest.owner, manifest.recovery) = (Some(creator), has_recovery);
         adjust(&mut manifest);
         let charter = Charter::new(manifest).unwrap();
         let mut session = Steered { state: charter.genesis_state(), charter, signers };
@@ -203,9 +201,7 @@ fn a_member_declares_only_its_own_bandwidth_and_no_statement_can_be_replayed() {
     assert_eq!(Steered::new().change(1, Change::Uplink(5)), Err("this session takes no such statement"));
     let mut session = Steered::with(false, |manifest| {
         manifest.combine = crate::method::Combine::EncodedMean(Default::default());
-        let mut extensions = manifest.extensions();
-        extensions.fast_voters = true;
-        manifest.set_extensions(extensions);
+        manifest.fast_voters = true;
     });
     assert_eq!(session.change(STRANGER, Change::Uplink(5)), Err("the key is not a member"));
     let (first, Item::Change(mut forged)) =

@@ -52,7 +52,7 @@ impl Shared {
         let outer = self.streams[usize::from(slot.stream)].base.clone();
         let estimate = state.estimates.get(&self.me).cloned();
         let codec = self.charter.fast_slot(&state.control, slot.stream).map(|fast| fast.update);
-        let noise = match self.charter.features.fast_rounds {
+        let noise = match self.charter.manifest.fast_rounds {
             // A seed's results depend on this bit, so it must stay as it is.
             Some(_) => self.noise(slot) & !1 | u64::from(codec.is_some()),
             None => self.noise(slot),
@@ -112,15 +112,15 @@ impl Shared {
         };
         // The best rate falls with the root of the steps that one member takes in the whole session.
         let manifest = &self.charter.manifest;
-        let limit = manifest.max_retuning();
-        let retuning = features
+        let limit = manifest.max_retuning;
+        let retuning = manifest
             .tuned_for
             .map_or(1.0, |planned| (members / f32::from(planned)).sqrt().min(limit.unwrap_or(MAX_RETUNING)));
         // Without that limit the factor starts from one over the members, which suits only a schedule that warms up.
         let start = if limit.is_some() { 1.0 } else { 1.0 / members.max(1.0) };
         let warming = manifest.warming_up(self.certified.counted_tokens);
         let retuning = warming.map_or(retuning, |share| start + share * share * (retuning - start));
-        retuning * effective.min(features.rate_scaling.map_or(1.0, f32::from))
+        retuning * effective.min(manifest.rate_scaling.map_or(1.0, f32::from))
     }
 
     /// The steps after which this peer alone would complete the session. A script's scheduler may fail beyond them.

@@ -91,7 +91,7 @@ impl Steps {
     fn overrun_limit(&self, shared: &Shared, ahead: Ahead) -> u64 {
         let slack = match self.settings.overrun {
             // Steps that are taken while a certificate is late depend on timing.
-            _ if shared.charter.features.repeatable && shared.contributors == 1 => 0,
+            _ if shared.charter.manifest.repeatable && shared.contributors == 1 => 0,
             Some(overrun) if ahead != Ahead::Unlimited => {
                 let original = shared.charter.manifest.method.period();
                 let period = shared.certified.period.unwrap_or(original);

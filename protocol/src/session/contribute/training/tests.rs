@@ -266,10 +266,8 @@ fn a_resumed_session_continues_its_parents_learning_rate_and_sample_order() {
 #[test]
 fn the_learning_rate_follows_the_contributors_up_to_its_limit() {
     let mut manifest = manifest();
-    let mut extensions = manifest.extensions();
-    extensions.rate_scaling = Some(3);
-    manifest.set_extensions(extensions);
-    let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
+    manifest.rate_scaling = Some(3);
+    let charter = Arc::new(Charter::new(manifest.with_current_rules()).unwrap());
     let state = charter.genesis_state();
     let Peer { mut training, state, .. } = Peer::at(charter, state);
     for (contributors, factor) in [(2, 2.0), (5, 3.0), (1, 1.0)] {
@@ -285,12 +283,9 @@ fn a_limited_factor_starts_from_the_planned_rate_and_an_earlier_one_from_a_fract
         [(Some(1.5), [1.0, 1.125, 1.5]), (Some(1.0), [1.0; 3]), (None, [0.25, 0.6875, 2.0])]
     {
         let mut manifest = manifest();
-        let mut extensions = manifest.extensions();
-        (extensions.tuned_for, extensions.crowd_warmup, extensions.max_retuning) =
-            (Some(1), Some(0.5), limit);
-        manifest.set_extensions(extensions);
+        (manifest.tuned_for, manifest.crowd_warmup, manifest.max_retuning) = (Some(1), Some(0.5), limit);
         manifest.training.budget_tokens = 800;
-        let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
+        let charter = Arc::new(Charter::new(manifest.with_current_rules()).unwrap());
         let Peer { mut training, state, .. } = Peer::at(charter.clone(), charter.genesis_state());
         training.set_draws(&[(0, vec![keys()[0]; 4])]);
         let factors = [0, 200, 400].map(|tokens| {

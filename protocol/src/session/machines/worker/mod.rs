@@ -137,7 +137,7 @@ impl<E: Engine> Worker<E> {
     }
 
     /// Runs the part of a command that needs the engine. If there is a remainder, the result is [`WorkDone::Applied`] for now,
-    /// and the session gets the remainder's through [`ExtendedInput::Finished`](crate::session::extended::ExtendedInput::Finished).
+    /// and the session gets the remainder's through [`Input::RemainderDone`](crate::session::event::Input::RemainderDone).
     #[doc(hidden)]
     pub fn start(&mut self, work: Work) -> (WorkDone, Option<Remainder>) {
         let started = match work {

@@ -461,9 +461,7 @@ fn a_tern_loco_checkpoint_has_the_residual_from_before_the_update_in_flight() {
 fn looking_ahead(width: u32) -> Peer {
     let mut manifest = charter(tern_loco()).manifest;
     manifest.model = Model::Gpt(GptShape { layers: 1, heads: 1, width, context: 4, vocabulary: 256 });
-    let mut extensions = manifest.extensions();
-    extensions.lookahead = Some(1.0);
-    manifest.set_extensions(extensions);
+    manifest.lookahead = Some(1.0);
     Peer::in_session(&Charter::new(Manifest { rules: 7, ..manifest }).unwrap())
 }
 

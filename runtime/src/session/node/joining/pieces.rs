@@ -4,7 +4,7 @@
 
 use driftless_network::blobs::{GROUP, Part, group_count};
 use driftless_protocol::agreed::manifest::DataFile;
-use driftless_protocol::session::extended::DownloadState;
+use driftless_protocol::session::message::DownloadState;
 use driftless_protocol::{Hash, PeerKey};
 
 /// The groups of the smallest piece (256 KiB), and of the largest unless there would be too many (4 MiB).

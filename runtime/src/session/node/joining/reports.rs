@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_network::control::Control;
-use driftless_protocol::session::extended::{DownloadState, ExtendedMessage};
+use driftless_protocol::session::message::DownloadState;
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -39,10 +40,9 @@ impl Reports {
             loop {
                 let (tracker, state) = latest.borrow_and_update().clone();
                 let is_sharing = !state.held.is_empty();
-                let reply =
-                    control.request(session, tracker, ExtendedMessage::Downloading(state).to_bytes()).await;
+                let reply = control.request(session, tracker, Message::Downloading(state).to_bytes()).await;
                 let reply = reply.unwrap_or_default();
-                if let Ok(ExtendedMessage::Downloaders(listed)) = ExtendedMessage::from_bytes(&reply) {
+                if let Ok(Message::Downloaders(listed)) = Message::from_bytes(&reply) {
                     others.send_replace(Some(listed));
                 }
                 let pause = Duration::from_secs_f64(reply.len() as f64 / ANSWER_RATE);

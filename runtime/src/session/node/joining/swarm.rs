@@ -6,7 +6,7 @@ use std::time::Duration;
 use driftless_network::blobs::{DataPlane, FetchError, PartialDownload, Source, SourceError, StoreError};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::manifest::DataFile;
-use driftless_protocol::session::extended::DownloadState;
+use driftless_protocol::session::message::DownloadState;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;

@@ -59,7 +59,7 @@ impl Scene {
             creator,
             resetter,
             closed: charter.is_closed(),
-            has_owner: charter.features.owner.is_some(),
+            has_owner: charter.manifest.owner.is_some(),
             slow,
         }
     }

@@ -152,10 +152,8 @@ impl Task for FineTuning {
         seed: u64,
     ) -> Result<Setup, String> {
         let mut setup = plan(&self.scenario(tokens, rate, seed, ONE_PEER))?.setup;
-        let mut extensions = setup.manifest.extensions();
-        (extensions.cooldown, extensions.beta1) =
+        (setup.manifest.cooldown, setup.manifest.beta1) =
             (Some(COOLDOWNS[cooldown as usize]), Some(MOMENTA[momentum as usize]));
-        setup.manifest.set_extensions(extensions);
         Ok(setup)
     }
 
@@ -212,10 +210,10 @@ fn adopt(setup: &mut Setup, real: Manifest, values: &[String]) -> Result<(), Box
     )?)?;
     if !setup.manifest.origin.pages().is_empty() {
         // The pages depend on the fragments.
-        setup.manifest.set_origin(Origin::Seed);
+        setup.manifest.origin = Origin::Seed;
         let genesis = setup.genesis(&Charter::new(setup.manifest.clone())?)?;
         let pages = genesis.arrays[0].iter().flat_map(|array| array.pages());
-        setup.manifest.set_origin(Origin::Imported(pages.map(|page| page.hash()).collect()));
+        setup.manifest.origin = Origin::Imported(pages.map(|page| page.hash()).collect());
     }
     Ok(())
 }

@@ -113,7 +113,7 @@ pub(super) fn decide(
     let preset = tuning::apply(Overrides { method, ..overrides }, preset.clone())?;
     let mut draft = preset.manifest(simulated.committee.clone(), simulated.data.clone());
     (draft.admission, draft.stop_at) = (simulated.admission, tokens);
-    draft.set_owner(simulated.extensions().owner);
+    draft.set_owner(simulated.owner);
     Ok(settings::decide(draft, &requested))
 }
 
@@ -122,11 +122,11 @@ pub(super) fn scaled(real: Manifest, simulated: Manifest) -> Manifest {
     let Manifest { name, model, tokenizer, seed, origin, stop_at, training, .. } = simulated;
     let scale = model.parameters() as f64 / real.model.parameters() as f64;
     let bandwidth = |rate: u64| (rate as f64 * scale).round().max(1.0) as u64;
-    let (mut extensions, slowest_link) = (real.extensions(), bandwidth(real.slowest_link));
-    extensions.planned_link =
-        extensions.planned_link.map(|link| PlannedLink::new(bandwidth(link.up), bandwidth(link.down)));
-    let mut manifest = Manifest { name, model, tokenizer, seed, origin, stop_at, slowest_link, ..real };
-    manifest.set_extensions(extensions);
+    let slowest_link = bandwidth(real.slowest_link);
+    let planned_link =
+        real.planned_link.map(|link| PlannedLink::new(bandwidth(link.up), bandwidth(link.down)));
+    let mut manifest =
+        Manifest { name, model, tokenizer, seed, origin, stop_at, slowest_link, planned_link, ..real };
     (manifest.training.batch, manifest.training.budget_tokens) = (training.batch, training.budget_tokens);
     let fragments = manifest.method.fragments().min(model.layers());
     manifest.method.set_fragments(fragments);

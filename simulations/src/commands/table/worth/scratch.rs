@@ -269,11 +269,9 @@ impl Task for Scratch {
         if let Optimizer::Muon { learning_rate } = &mut manifest.training.optimizer {
             *learning_rate *= RATE_FACTOR.powi(muon);
         }
-        let mut extensions = manifest.extensions();
         // One machine has no delay, so it keeps AdamW's usual momentum.
-        (extensions.beta1, extensions.cooldown) = (None, Some(COOLDOWNS[cooldown as usize]));
-        extensions.muon_momentum = MOMENTA[momentum as usize];
-        manifest.set_extensions(extensions);
+        (manifest.beta1, manifest.cooldown) = (None, Some(COOLDOWNS[cooldown as usize]));
+        manifest.muon_momentum = MOMENTA[momentum as usize];
         Ok(setup)
     }
 

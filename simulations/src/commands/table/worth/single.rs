@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use driftless_protocol::agreed::manifest::Extensions;
+use driftless_protocol::agreed::manifest::Manifest;
 
 use super::super::cells::{Choice, mean, run_all};
 use super::super::results::{Results, Run};
@@ -132,7 +132,7 @@ impl<'a> Curve<'a> {
             let setup = self.task.alone(tokens, offsets, seed)?;
             let (manifest, model) = (&setup.manifest, format!("{:?}", setup.manifest.model));
             // What a lone engine does not read must not invalidate its results.
-            let Extensions { cooldown, beta1, beta2, muon_momentum, .. } = manifest.extensions();
+            let Manifest { cooldown, beta1, beta2, muon_momentum, .. } = manifest;
             let momentum = muon_momentum.map_or(String::new(), |momentum| momentum.to_string());
             let windows = self.task.validation_windows();
             let validation = windows.map_or(String::new(), |windows| format!(", {windows} windows"));

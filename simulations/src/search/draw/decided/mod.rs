@@ -60,7 +60,5 @@ fn wait_for_members(Draw { setup, wishes, .. }: &mut Draw) {
             && !setup.faults.iter().any(halts)
             && wishes.iter().all(|wish| wish.peer != *index)
     };
-    let mut extensions = setup.manifest.extensions();
-    extensions.min_members = setup.peers.iter().enumerate().filter(stays).count() as u16;
-    setup.manifest.set_extensions(extensions);
+    setup.manifest.min_members = setup.peers.iter().enumerate().filter(stays).count() as u16;
 }

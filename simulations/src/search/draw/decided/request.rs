@@ -82,17 +82,18 @@ impl Request {
         let peers = if random.chance(600) { self.forecast(random, setup) } else { ExpectedPeers::default() };
         let requested = Requested::new(self.start.clone(), self.overrides, peers);
         let decided = decide(self.draft(&requested, setup), &requested).manifest;
-        let mut manifest = decided.with_rules(None).expect("every session can have the newest rules");
-        let mut extensions = manifest.extensions();
-        extensions.max_site_weight = matches!(manifest.data, Data::Private { .. })
-            .then_some(if self.is_open { OPEN_SITE_WEIGHT } else { u32::MAX });
+        let mut manifest = decided.with_current_rules();
+        manifest.max_site_weight = matches!(manifest.data, Data::Private { .. }).then_some(if self.is_open {
+            OPEN_SITE_WEIGHT
+        } else {
+            u32::MAX
+        });
         // A simulated site has one row more than its key's first byte. A much smaller creator would make the run too long.
         if self.is_private && u64::from(setup.signers()[0].key().0[0]) >= MEAN_ROWS * 3 / 4 {
             let is_summed = manifest.data.houses().is_none() && !manifest.method.is_asynchronous();
             let sites = if is_summed { contributors(setup) } else { 1 };
-            (extensions.pooled_epochs, extensions.epoch_samples) = (true, Some(MEAN_ROWS * u64::from(sites)));
+            (manifest.pooled_epochs, manifest.epoch_samples) = (true, Some(MEAN_ROWS * u64::from(sites)));
         }
-        manifest.set_extensions(extensions);
         manifest.set_owner(Some(setup.signers()[0].key()));
         manifest
     }
