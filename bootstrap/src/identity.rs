@@ -33,11 +33,9 @@ pub fn of(folder: &Path) -> Result<[u8; 32], IdentityError> {
             let mut seed = [0; 32];
             SysRng.try_fill_bytes(&mut seed).map_err(|error| failed(io::Error::other(error)))?;
             fs::create_dir_all(folder).map_err(failed)?;
-            let temporary = folder.join("identity.new");
-            let file =
-                driftless_platform::private_file().write(true).create(true).truncate(true).open(&temporary);
-            file.and_then(|mut file| file.write_all(&seed).and_then(|()| file.sync_all())).map_err(failed)?;
-            fs::rename(&temporary, &path).map_err(failed)?;
+            let mut file = tempfile::NamedTempFile::new_in(folder).map_err(failed)?;
+            file.write_all(&seed).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
+            file.persist(&path).map_err(|error| failed(error.error))?;
             Ok(seed)
         }
         Err(error) => Err(failed(error)),

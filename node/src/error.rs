@@ -13,7 +13,7 @@ use driftless_runtime::store::StoreError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CommandError {
+pub(crate) enum CommandError {
     /// Invalid usage: exit code 2.
     #[error("{0}")]
     Usage(String),

@@ -1,7 +1,20 @@
-//! Text from other people, made harmless for terminals and spreadsheets.
+//! Text for terminals and spreadsheets: aligned tables, and what other people wrote, made harmless.
 
 use std::borrow::Cow;
 use std::fmt::Write;
+
+use comfy_table::{CellAlignment, Row, Table, presets};
+
+/// Aligns cells in columns, the first `labels` of them to the left and the others to the right.
+pub fn table<R: Into<Row>>(labels: usize, head: impl Into<Row>, rows: impl IntoIterator<Item = R>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
+    for (at, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        column.set_cell_alignment(if at < labels { CellAlignment::Left } else { CellAlignment::Right });
+    }
+    table.trim_fmt()
+}
 
 /// Replaces control characters, which a terminal would execute, with escapes such as `\u001b`. Line feeds and tabs stay.
 ///
@@ -54,6 +67,12 @@ mod tests {
     fn control_characters_are_escaped() {
         assert_eq!(printable("Größe\t1\n"), "Größe\t1\n");
         assert_eq!(printable("\x1b[2J\x07\x7f\u{9b}a\rb\r\n"), "\\u001b[2J\\u0007\\u007f\\u009ba\\u000db\n");
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_cell() {
+        let text = table(1, ["name", "rows"], [["Größe", "7"], ["a", "12345"]]);
+        assert_eq!(text, "name    rows\nGröße      7\na      12345");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Derives a session's configuration from a model, a method's name and a dataset.
 //!
 //! `driftless new` and the simulator's scenarios both use this crate, so a name means the same session in both. It is
-//! internal to the programs: use its items through `driftless::founding`.
+//! internal to the programs.
 
 pub mod crowd;
 pub mod defaults;

@@ -1,8 +1,5 @@
 //! Runs the sessions of the `driftless` program over real networks and disks.
 //!
-//! **This crate is internal.** Any of its items may change or disappear in any release. Programs should depend on the
-//! `driftless` crate, which re-exports the stable ones.
-//!
 //! | Module | Job |
 //! |---|---|
 //! | [`offline`] | reads and verifies a session's folder without running it |
@@ -10,9 +7,6 @@
 //! | [`engine`] | training, on a thread of its own |
 //! | [`privacy`] | controls and records what leaves a site |
 //! | [`store`] | crash-safe storage |
-//!
-//! A re-exported type takes its public methods and fields along. Those that only the commands need are therefore marked
-//! `#[doc(hidden)]`, which in this crate means that they are not promised.
 //!
 //! An `async fn` is compiled in the crate that awaits it, and the commands are not optimized. The functions that start a
 //! node, run a session and download one therefore return boxed futures, which are compiled here.

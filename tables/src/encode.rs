@@ -28,20 +28,11 @@ pub struct Encoded {
     pub labels: Vec<u32>,
 }
 
-/// Reads and encodes the rows of some files, which form one table, as sessions under rules 5 do.
+/// Reads and encodes the rows of some files, which form one table.
 ///
 /// # Errors
 /// Fails if a value does not fit the schema. The error names the file, line and column.
-pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
-    read_as(paths, schema, &Reading::RULES_5)
-}
-
-/// Like [`read`], for any session.
-///
-/// # Errors
-/// As [`read`].
-#[doc(hidden)]
-pub fn read_as(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Encoded, TableError> {
+pub fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Encoded, TableError> {
     Ok(read_with_groups(paths, schema, reading)?.0)
 }
 
@@ -56,7 +47,7 @@ pub(crate) fn read_with_groups(
     }
     let (mut encoded, mut groups) = (Encoded::default(), Vec::new());
     for path in paths {
-        let sheet = Sheet::open_as(path, reading)?;
+        let sheet = Sheet::open(path, reading)?;
         let inputs = schema.inputs();
         let values = sheet.most_rows().saturating_mul(inputs as u64);
         let encoder = Encoder::new(&sheet, schema)?;

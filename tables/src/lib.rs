@@ -8,15 +8,15 @@
 //! # Example
 //!
 //! ```
-//! use driftless_tables::{SchemaOptions, describe, read};
+//! use driftless_tables::{Reading, SchemaOptions, describe, read};
 //!
 //! let folder = tempfile::tempdir()?;
 //! let files = [folder.path().join("patients.csv")];
 //! std::fs::write(&files[0], "age;weight;outcome\n61;80,5;ill\n34;62,0;well\n70;91,2;ill\n45;70,4;well\n")?;
 //!
-//! let schema = describe(&files, &SchemaOptions::default())?.schema;
+//! let schema = describe(&files, &SchemaOptions::default(), &Reading::default())?.0.schema;
 //! assert_eq!(schema.label.name, "outcome");
-//! let table = read(&files, &schema)?;
+//! let table = read(&files, &schema, &Reading::default())?;
 //! assert_eq!(table.labels, [0, 1, 0, 1]);
 //! assert_eq!(table.features.len(), 4 * 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -79,28 +79,17 @@ mod tests;
 pub mod texts;
 mod workbook;
 
+pub use bins::{add_bins, quantiles};
 pub use cell::Cell;
-pub use content::is_idx;
-pub use describe::{Described, LeftOut, Scaling, Wishes, describe};
+pub use content::{is_idx, looks_like_table};
+pub use describe::{Described, LeftOut, Scaling, SchemaOptions, describe};
+pub use disclosure::MIN_RECORDS;
 pub use encode::{Encoded, Encoder, LIMIT, read};
 pub use error::{CellError, Place, TableError};
-pub use onnx::{Layer, onnx};
+pub use onnx::{Layer, onnx, output_name};
+pub use profile::{Profile, column_values};
+pub use reading::{Dialect, Reading};
 pub use sheet::{Sheet, TakeRow};
-
-#[doc(hidden)]
-pub use {
-    bins::{add_bins, quantiles},
-    content::looks_like_table,
-    describe::{Choices, describe_as},
-    disclosure::MIN_RECORDS,
-    encode::read_as,
-    onnx::{onnx_as, onnx_with, output_name},
-    profile::{Profile, column_values},
-    reading::{Dialect, Reading},
-    spelling::key as name_key,
-    split::{Repeats, Split, split},
-    summary::{Summary, merge},
-};
-
-/// The options of schema inference. This is another name for [`Wishes`].
-pub type SchemaOptions = Wishes;
+pub use spelling::key as name_key;
+pub use split::{Repeats, Split, split};
+pub use summary::{Summary, merge};

@@ -35,7 +35,7 @@ pub(crate) fn named(sheet: &Sheet, name: &str, flag: &str) -> Result<usize, Tabl
 
 /// The file's column names, with those of `--rename` replaced.
 pub(crate) fn renamed(sheet: &Sheet, reading: &Reading) -> Result<Vec<String>, TableError> {
-    let pairs: BTreeMap<&String, &String> = reading.renamed_columns().collect();
+    let pairs: BTreeMap<&String, &String> = reading.renamed.iter().collect();
     let mut names = sheet.names().to_vec();
     for (own, new) in &pairs {
         names[named(sheet, own, "--rename")?].clone_from(new);

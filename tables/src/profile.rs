@@ -93,7 +93,7 @@ fn each_row(
 ) -> Result<Skipped, TableError> {
     let (mut skipped, mut values) = (Skipped::default(), Vec::new());
     for path in paths {
-        let sheet = Sheet::open_as(path, reading)?;
+        let sheet = Sheet::open(path, reading)?;
         let encoder = Encoder::new(&sheet, schema)?;
         needs_label.then(|| encoder.needs_label()).transpose()?;
         let last = sheet.scan(&mut |line, cells| {

@@ -17,9 +17,6 @@ pub enum Dialect {
     Rules6,
 }
 
-/// Separates a column's name from one of its values in a key of [`Reading::renamed`]. No name contains it.
-const SEPARATOR: char = '\0';
-
 /// How a table's files are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
@@ -27,42 +24,37 @@ pub struct Reading {
     pub dialect: Dialect,
     /// The sheet of each workbook. By default it is the first that holds a table.
     pub sheet: Option<String>,
-    /// The name in the session of each column that has another one in the files. This struct cannot gain a field, so the entries of
-    /// [`Reading::map_value`] are here too.
+    /// The name in the session of each column that has another one in the files.
     pub renamed: BTreeMap<String, String>,
+    /// The session's value for a column, which is given by either of its names, and one of its own values.
+    pub mapped: BTreeMap<(String, String), String>,
 }
 
 impl Reading {
-    /// What the functions without a `Reading` parameter use.
-    pub(crate) const RULES_5: Reading =
-        Reading { dialect: Dialect::Rules5, sheet: None, renamed: BTreeMap::new() };
+    /// The default reading of sessions under rules 5, and of the simulator.
+    pub const RULES_5: Reading =
+        Reading { dialect: Dialect::Rules5, sheet: None, renamed: BTreeMap::new(), mapped: BTreeMap::new() };
 
     /// Reads the value `own` as `value` in a column, which is given by either of its names.
     pub fn map_value(&mut self, column: &str, own: &str, value: &str) {
-        self.renamed.insert(format!("{column}{SEPARATOR}{own}"), value.into());
-    }
-
-    /// The own name and the session's name of each renamed column.
-    pub(crate) fn renamed_columns(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.renamed.iter().filter(|(own, _)| !own.contains(SEPARATOR))
+        self.mapped.insert((column.into(), own.into()), value.into());
     }
 
     /// The mapped values, each as its column's name in the session, the own value and the session's.
     pub(crate) fn mapped_values(&self) -> impl Iterator<Item = [&str; 3]> {
-        self.renamed.iter().filter_map(|(entry, value)| {
-            let (column, own) = entry.split_once(SEPARATOR)?;
-            let renamed = self.renamed_columns().find(|(name, _)| key(name) == key(column));
-            Some([renamed.map_or(column, |(_, name)| name), own, value])
+        self.mapped.iter().map(|((column, own), value)| {
+            let renamed = self.renamed.iter().find(|(name, _)| key(name) == key(column));
+            [renamed.map_or(column, |(_, name)| name), own, value].map(String::as_str)
         })
     }
 
     /// Adds the names and values of a site's `training` files, as far as a file with these `columns` needs them and they are not set.
     pub fn inherit(&mut self, training: &Reading, columns: &[String]) {
         let has = |name: &str| columns.iter().any(|column| key(column) == key(name));
-        for (own, name) in training.renamed_columns() {
+        for (own, name) in training.renamed.iter() {
             let is_given =
-                self.renamed_columns().any(|given| key(given.0) == key(own) || key(given.1) == key(name));
-            let is_free = !has(name) || training.renamed_columns().any(|(other, _)| key(other) == key(name));
+                self.renamed.iter().any(|given| key(given.0) == key(own) || key(given.1) == key(name));
+            let is_free = !has(name) || training.renamed.iter().any(|(other, _)| key(other) == key(name));
             if has(own) && is_free && !is_given {
                 self.renamed.insert(own.clone(), name.clone());
             }
@@ -72,7 +64,7 @@ impl Reading {
             training.mapped_values().filter(|[column, ..]| !given.contains(&key(column)))
         {
             let renamed =
-                self.renamed_columns().find(|(_, name)| key(name) == key(column)).map(|(own, _)| own.clone());
+                self.renamed.iter().find(|(_, name)| key(name) == key(column)).map(|(own, _)| own.clone());
             if let Some(column) = renamed.or(has(column).then(|| column.into())) {
                 self.map_value(&column, own, value);
             }
@@ -83,6 +75,6 @@ impl Reading {
     #[must_use]
     pub fn of(manifest: &Manifest, sheet: Option<&str>) -> Reading {
         let dialect = if manifest.features().normalized_cells { Dialect::Rules6 } else { Dialect::Rules5 };
-        Reading { dialect, sheet: sheet.map(str::to_owned), renamed: BTreeMap::new() }
+        Reading { dialect, sheet: sheet.map(str::to_owned), ..Reading::default() }
     }
 }

@@ -87,16 +87,7 @@ impl Sheet {
     ///
     /// # Errors
     /// Fails if the file cannot be read or is not a table.
-    pub fn open(path: &Path) -> Result<Sheet, TableError> {
-        Sheet::open_as(path, &Reading::RULES_5)
-    }
-
-    /// Like [`Sheet::open`], which reads as sessions under rules 5 do.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or is not a table.
-    #[doc(hidden)]
-    pub fn open_as(path: &Path, reading: &Reading) -> Result<Sheet, TableError> {
+    pub fn open(path: &Path, reading: &Reading) -> Result<Sheet, TableError> {
         let dialect = reading.dialect;
         let source = match Content::of(path)? {
             Content::Parquet => Source::Columnar(Columnar::open(path)?, dialect),

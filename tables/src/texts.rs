@@ -24,20 +24,11 @@ pub struct Forms<'a> {
 pub type ChatWriter<'a> = dyn Fn(&Map<String, Value>) -> Result<String, String> + 'a;
 
 /// Returns the path of the dataset as plain UTF-8 with line feeds: `path` itself if it already is, or else a new file
-/// in `folder`. The training files of a folder become one.
+/// in `folder`. The training files of a folder become one. Without `columns` they are detected. What was found is added to `contents`.
 ///
 /// # Errors
 /// Fails if a file holds no text. The error names its type and a remedy.
-pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, TableError> {
-    plain_of(path, &[], forms, folder, &mut Contents::default())
-}
-
-/// The same for the given columns. What was found is added to `contents`.
-///
-/// # Errors
-/// As [`plain`].
-#[doc(hidden)]
-pub fn plain_of(
+pub fn plain(
     path: &Path,
     columns: &[String],
     forms: &Forms<'_>,
@@ -148,7 +139,8 @@ mod tests {
         let path = folder.path().join(name);
         std::fs::write(&path, bytes).unwrap();
         let into = tempfile::tempdir().unwrap();
-        let plain = plain(&path, &FORMS, into.path()).map_err(|error| error.to_string())?;
+        let plain = plain(&path, &[], &FORMS, into.path(), &mut Contents::default())
+            .map_err(|error| error.to_string())?;
         Ok(std::fs::read_to_string(plain).unwrap())
     }
 
@@ -217,7 +209,7 @@ mod tests {
         for (name, text) in [("c.txt", "three"), ("a.txt", "one"), ("b/1.txt", "two"), (".hidden", "no")] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        let plain = plain(folder.path(), &FORMS, into.path()).unwrap();
+        let plain = plain(folder.path(), &[], &FORMS, into.path(), &mut Contents::default()).unwrap();
         assert_eq!(std::fs::read_to_string(plain).unwrap(), "one|two|three");
         for (bytes, what) in [
             (&b"%PDF-1.7"[..], "a PDF"),

@@ -20,7 +20,7 @@ fn trained() -> Vec<f32> {
         (Committee::Steward { key: Default::default() }, Texts::Private { max_tokens_per_slot: 1 });
     let manifest = preset.with_method(MethodName::Spsa).manifest(committee, data);
     let charter = Charter::new(Manifest { name: "plays".into(), ..manifest }).unwrap();
-    let start = driftless::engine::parameters::from_state(&charter, &charter.genesis_state()).unwrap();
+    let start = driftless_presets::parameters::from_state(&charter, &charter.genesis_state()).unwrap();
     let options = EngineOptions { threads: 1, batch: 8, optimizer: Optimizer::AdamW(AdamW::default()) };
     let shape = Shape::Gpt(SHAPE);
     let engine = CpuEngine::new(SHAPE, options).unwrap();
@@ -45,7 +45,7 @@ fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_
     huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
     std::fs::write(at("text.txt"), OTHER_ENGLISH).unwrap();
 
-    let words = "new tune --seed 1 --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee steward --threads 1 \
+    let words = "new tune --seed 1 --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee sole-voter --threads 1 \
                  --listen 127.0.0.1:0 --tokens 120000 --stop-at 120000";
     let mut words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     for (option, path) in [("--from", at("hf")), ("--data", at("text.txt")), ("--dir", at("founder"))] {
@@ -172,7 +172,7 @@ fn token_and_chat_settings_are_in_every_members_export() {
     carried.iter().chain(&unrelated).for_each(|name| write(&format!("hf/{name}"), name));
 
     run(["import", &at("hf"), "--dir", &at("founder")]).done();
-    let words = ["--committee", "steward", "--threads", "1", "--listen", "127.0.0.1:0"];
+    let words = ["--committee", "sole-voter", "--threads", "1", "--listen", "127.0.0.1:0"];
     let from = at("founder/imports/hf");
     let new = ["new", "tune", "--from", &from, "--data", &at("text.txt"), "--dir", &at("founder")];
     let mut creator = Running::start([&new[..], &words].concat());

@@ -1,7 +1,5 @@
 //! The help uses standard terms, and the earlier spellings of renamed options keep working.
 
-use clap::{CommandFactory, Parser};
-use driftless::cli::Invocation;
 use driftless_tests::peers::program::{self, Outcome};
 
 /// Words and phrases that have a standard equivalent, such as GPU, site or bootstrap node.
@@ -47,14 +45,14 @@ fn assert_all_plain(command: &mut clap::Command) {
 
 #[test]
 fn no_help_text_contains_jargon() {
-    assert_all_plain(&mut Invocation::command());
+    assert_all_plain(&mut driftless::command());
     let bootstrap = Outcome::of(std::process::Command::new(program::bootstrap()).arg("--help"));
     assert_plain("driftless-bootstrap", &bootstrap.done());
 }
 
 #[test]
 fn the_help_of_import_names_every_model_family() {
-    let help = Invocation::command().find_subcommand_mut("import").unwrap().render_long_help().to_string();
+    let help = driftless::command().find_subcommand_mut("import").unwrap().render_long_help().to_string();
     for family in ["GPT-2", "Llama", "Mistral", "Qwen2", "Qwen3", "SmolLM3"] {
         assert!(help.contains(family), "{family} is missing:\n{help}");
     }
@@ -62,7 +60,9 @@ fn the_help_of_import_names_every_model_family() {
 
 #[test]
 fn the_earlier_spelling_of_an_option_means_the_same() {
-    let parse = |line: String| format!("{:?}", Invocation::try_parse_from(line.split_whitespace()).unwrap());
+    let parse = |line: String| {
+        format!("{:?}", driftless::command().try_get_matches_from(line.split_whitespace()).unwrap())
+    };
     let key = driftless_protocol::basics::identity::Signer::from_seed([1; 32]).key().to_string();
     for (command, current, earlier, value) in [
         ("join x", "--candidate", "--stand", ""),

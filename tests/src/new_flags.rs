@@ -3,8 +3,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use clap::CommandFactory;
-use driftless::cli::Invocation;
 use driftless_compute::TINY_SHAKESPEARE;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_tests::peers::program::{Outcome, path};
@@ -188,7 +186,7 @@ fn parts(sample: &str) -> (&str, &str, &str) {
 
 #[test]
 fn every_flag_has_a_sample() {
-    let program = Invocation::command();
+    let program = driftless::command();
     for flag in
         program.find_subcommand("new").unwrap().get_arguments().filter(|flag| !is_about_the_node(flag))
     {

@@ -8,7 +8,7 @@ use driftless_tests::peers::program::{LONG_RUN, Running, run, text};
 
 /// Writes the manifest of a session that trains on its creator's private text.
 fn manifest(folder: &Path, own: &Path, dir: &Path) -> PathBuf {
-    let argv = "new draft --period 2 --stop-at 20000 --tokens 20000 --committee steward --print-manifest";
+    let argv = "new draft --period 2 --stop-at 20000 --tokens 20000 --committee sole-voter --print-manifest";
     let draft = ["--data", text(own), "--dir", text(dir)];
     let printed = run(argv.split(' ').chain(draft)).done();
     let (before, rest) = printed.split_once("[data.public]").unwrap();
@@ -47,7 +47,7 @@ fn sites_train_on_private_datasets_that_no_other_peer_gets() {
 
     let node = ["--listen", "127.0.0.1:0", "--threads", "1"];
     let found =
-        ["new", "silos", "--private", "--data", text(&own), "--dir", text(&dir), "--committee", "steward"];
+        ["new", "silos", "--private", "--data", text(&own), "--dir", text(&dir), "--committee", "sole-voter"];
     // Alone, the creator could finish before the other site arrives.
     let terms = ["--min-sites", "2", "--period", "2", "--stop-at", "20000", "--tokens", "20000"];
     let mut creator = Running::start(found.iter().chain(&terms).chain(&node));

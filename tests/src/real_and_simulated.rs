@@ -3,15 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless::cli::demo::{Addresses, Order};
-use driftless::founding::terms::{self, Overrides, Terms};
-use driftless::store::Folder;
+use driftless::SessionConfig;
+use driftless::{Addresses, Order};
+use driftless_presets::presets::Overrides;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, Pacing};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Combine, MethodName};
+use driftless_runtime::store::Folder;
 use driftless_sim::record::record;
 use driftless_sim::replay::{Certificates, Options, Verdict, replay};
 use driftless_sim::scenario::Scenario;
@@ -110,7 +111,7 @@ fn create(method: MethodName, dir: &Path, data: &Path) -> Manifest {
         budget_tokens: Some(stop_at),
         ..Overrides::default()
     };
-    let terms = Terms {
+    let terms = SessionConfig {
         pacing: Pacing::Uniform,
         name: "real and simulated".into(),
         preset: overrides.apply(Manifest::preset(SMALL).unwrap()).unwrap(),
@@ -123,7 +124,7 @@ fn create(method: MethodName, dir: &Path, data: &Path) -> Manifest {
         stop_at: Some(stop_at),
         deadline: DeadlineBounds { minimum: Span::seconds(240), maximum: Span::seconds(600) },
     };
-    let manifest = terms::found(&terms, &signers[0]).unwrap().manifest;
+    let manifest = driftless::create(&terms, &signers[0]).unwrap().manifest;
     std::fs::write(dir.join("manifest"), manifest.to_bytes()).unwrap();
     let session = manifest.id();
     let ticket = Some(Ticket::issue(&signers[0], session, 0));

@@ -129,7 +129,7 @@ fn of_masked_updates_only_the_sum_is_known() {
         let rows = 200 * index..200 * index + 60 * (index + 1);
         person.keeps("ward.csv", &patients(["age", "dose", "risk"], rows, 40));
     }
-    let found = "new ward --data ward.csv --private --secure-aggregation --model mlp --seed 1 --committee steward --min-sites 5 --period 20 \
+    let found = "new ward --data ward.csv --private --secure-aggregation --model mlp --seed 1 --committee sole-voter --min-sites 5 --period 20 \
                  --tokens 30000 --stop-at 30000 --threads 1 --keep-history";
     let mut coordinator = people[0].starts(found);
     let invitation = coordinator.event("founded")["invitation"].as_str().unwrap().to_owned();

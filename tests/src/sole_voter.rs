@@ -16,7 +16,7 @@ fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
         "--data",
         data,
         "--committee",
-        "steward",
+        "sole-voter",
         "--model",
         SMALL,
         "--least-step",

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use driftless::store::offline::{Offline, find};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::state::Page;
+use driftless_runtime::offline::{Offline, find};
 use driftless_tests::peers::program::{LONG_RUN, Running, folder_with_text, run, text};
 use serde_json::Value;
 use tempfile::TempDir;

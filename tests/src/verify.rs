@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use driftless::store::verify::{Problem, verify};
-use driftless::store::{Folder, SessionFolder};
+use driftless_runtime::offline::verify::{Problem, verify};
+use driftless_runtime::store::{Folder, SessionFolder};
 use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 use serde_json::Value;
 

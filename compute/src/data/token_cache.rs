@@ -13,7 +13,7 @@ use rayon::prelude::*;
 use std::fs::{self, File};
 use std::io::{BufWriter, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const MAGIC: [u8; 8] = *b"drfttok1";
 const HEADER: usize = 64;
@@ -71,9 +71,10 @@ fn write(
     cache: &Path,
 ) -> Result<(), DataError> {
     fs::create_dir_all(folder).map_err(|error| io_error(folder, error))?;
-    let temporary = Temporary(cache.with_extension(format!("tmp-{}", std::process::id())));
-    let failed = |error| io_error(&temporary.0, error);
-    let mut file = BufWriter::new(File::create(&temporary.0).map_err(failed)?);
+    let name = cache.with_extension(format!("tmp-{}", std::process::id()));
+    let failed = |error| io_error(&name, error);
+    let temporary = tempfile::TempPath::try_from_path(&name).map_err(failed)?;
+    let mut file = BufWriter::new(File::create(&temporary).map_err(failed)?);
     file.write_all(&[0; HEADER]).map_err(failed)?;
     let mut hasher = blake3::Hasher::new();
     let mut counts = [0_u64; 2];
@@ -138,17 +139,7 @@ fn write(
     file.write_all(&header).map_err(failed)?;
     let file = file.into_inner().map_err(|error| failed(error.into_error()))?;
     file.sync_all().map_err(failed)?;
-    fs::rename(&temporary.0, cache).map_err(failed)
-}
-
-/// A file that goes away unless it was renamed.
-struct Temporary(PathBuf);
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        // After the rename there is nothing to remove, and a failure to clean up is no reason to stop.
-        let _ = fs::remove_file(&self.0);
-    }
+    temporary.persist(cache).map_err(|error| failed(error.error))
 }
 
 /// The first character boundary at or after `at`.

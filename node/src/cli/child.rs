@@ -11,7 +11,7 @@ use crate::terminal::report::Line;
 
 /// One item of a child's output.
 #[derive(Debug)]
-pub enum Said {
+pub(crate) enum Said {
     /// A JSON event.
     Line(Box<Line>),
     /// A line of standard output that cannot be parsed, with the parse error.
@@ -24,7 +24,7 @@ pub enum Said {
 
 /// A running child; dropping it kills the process.
 #[derive(Debug)]
-pub struct Child {
+pub(crate) struct Child {
     /// The process; its standard input is a pipe.
     pub process: process::Child,
 }
@@ -32,7 +32,7 @@ pub struct Child {
 impl Child {
     /// Starts the child. Standard error is appended to `log` and standard output to `reports`; `hear` is
     /// called from other threads.
-    pub fn start(
+    pub(crate) fn start(
         command: &mut Command,
         log: &Path,
         reports: Option<&Path>,

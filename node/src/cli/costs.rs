@@ -19,9 +19,10 @@ use crate::daemon::model_sources::{Expected, Nearest};
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::pytorch::Choice;
-use crate::terminal::output::{bytes, duration};
+use crate::terminal::output::duration;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::budget::{Budget, node_bytes};
-use driftless_runtime::engine::total_memory;
+use driftless_runtime::engine::memory;
 use driftless_runtime::session::driver::SHARD_CACHE;
 use driftless_runtime::store::Folder;
 use driftless_runtime::store::size::folder_size;
@@ -283,7 +284,7 @@ impl Costs {
         let as_voter = as_voter.map_or(0, |daily| daily.sent_per_day.saturating_add(daily.received_per_day));
         let traffic =
             self.sent_per_day.saturating_add(self.received_per_day).max(as_voter) as f64 * part_of_a_day;
-        let takes_much_memory = total_memory().is_some_and(|total| self.memory > total / 2);
+        let takes_much_memory = memory::total().is_some_and(|total| self.memory > total / 2);
         self.download >= LARGE_DOWNLOAD || self.disk >= LARGE || traffic >= LARGE as f64 || takes_much_memory
     }
 
@@ -305,7 +306,7 @@ impl Costs {
             (
                 self.memory,
                 "memory",
-                free_memory().into_iter().chain(total_memory()).min(),
+                free_memory().into_iter().chain(memory::total()).min(),
                 "is free; close other programs, or try --device cpu --threads 1",
             ),
             (

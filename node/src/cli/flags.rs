@@ -1,102 +1,35 @@
 //! The flags that several commands share. These structs have no doc comment, because clap would make it the description of
 //! their commands.
 
-use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
 use driftless_protocol::agreed::manifest::{Gaps, Manifest};
-use driftless_protocol::basics::quantity::size;
 
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::validation::Validation;
 use crate::daemon::saved;
-use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
+use crate::daemon::settings::{ConfigError, Settings};
 use crate::error::{CommandError, no_privacy};
-use crate::pytorch::EngineName;
-use driftless_network::bandwidth::Rate;
-use driftless_runtime::engine::device::{Device, Share};
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::thread::slow_down;
 use driftless_runtime::privacy::stated::Stated;
 use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
-use driftless_runtime::session::node::StunServer;
 use driftless_runtime::store::{Folder, SessionFolder};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NodeFlags {
-    /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
-    /// the next UDP port, and further sessions use the ports after that [default: any port, on all
-    /// interfaces]. It is remembered until you give `auto`.
-    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
-    pub listen: Vec<String>,
-    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress. It is remembered until you give `none`.
-    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
-    pub advertise: Vec<String>,
-    /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
-    /// bootstrap node. It is remembered until you give `none`.
-    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
-    pub bootstrap: Vec<String>,
+    #[command(flatten)]
+    pub remembered: Settings,
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(help_heading = "Network", long)]
     pub no_upnp: bool,
     /// Undo --no-upnp, which is remembered.
     #[arg(help_heading = "Network", long, conflicts_with = "no_upnp")]
     pub upnp: bool,
-    /// Ask this STUN server for this machine's public address, which invitations and replies then contain. It is remembered
-    /// until you give `none` [default: no server is asked].
-    #[arg(help_heading = "Network", long, value_name = "HOST[:PORT]", value_parser = stun_server, overrides_with = "stun")]
-    pub stun: Option<String>,
-    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
-    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
-    /// `env` takes the URL from DRIFTLESS_PROXY, so that other users cannot see its password.
-    #[arg(help_heading = "Network", long, value_name = "URL", value_parser = WithoutEcho)]
-    pub proxy: Option<ProxySetting>,
-    /// Upload limit per session, such as 5Mbit.
-    ///
-    /// Control messages, which are the only traffic of spsa
-    /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
-    /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
-    #[arg(help_heading = "Network", long, value_name = "RATE")]
-    pub up: Option<Rate>,
-    /// Download limit per session, such as 20Mbit.
-    #[arg(help_heading = "Network", long, value_name = "RATE")]
-    pub down: Option<Rate>,
-    /// Offer to become a voter if elected.
-    ///
-    /// This peer should stay online and must be reachable, through a
-    /// public address or a forwarded port. `driftless plan INVITATION` shows a voter's traffic.
-    #[arg(help_heading = "Network", long = "candidate", alias = "stand")]
-    pub stand: bool,
-    /// The device to train on: auto, cpu, gpu or gpu:NAME.
-    ///
-    /// NAME is a name or number from `driftless devices` [default: auto].
-    #[arg(help_heading = "Compute and storage", long, value_name = "DEVICE")]
-    pub device: Option<Device>,
-    /// What trains a language model [default: auto].
-    #[arg(help_heading = "Compute and storage", long, value_name = "ENGINE")]
-    pub engine: Option<EngineName>,
-    /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
-    #[arg(help_heading = "Compute and storage", long, value_name = "SHARE")]
-    pub gpu_share: Option<Share>,
-    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
-    /// slightly.
-    #[arg(help_heading = "Compute and storage", long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub gpu_f16: Option<bool>,
-    /// Number of CPU threads [default: all cores but one].
-    #[arg(help_heading = "Compute and storage", long, value_parser = threads)]
-    pub threads: Option<usize>,
-    /// Keep every block and contribution on disk, so that the whole run can be verified from the start.
-    #[arg(help_heading = "Compute and storage", long)]
-    pub keep_history: bool,
-    /// Limit on disk writes per day, such as 50GB. Snapshots and checkpoints become less frequent as needed,
-    /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
-    #[arg(help_heading = "Compute and storage", long, value_name = "BYTES", value_parser = size)]
-    pub writes_per_day: Option<u64>,
     /// Write the losses and the speed into this folder, as event files for TensorBoard. The session remembers it.
     #[arg(help_heading = "Compute and storage", long, value_name = "DIR")]
     pub tensorboard: Option<PathBuf>,
@@ -113,36 +46,12 @@ pub(crate) struct NodeFlags {
 
 impl NodeFlags {
     /// The settings of the node that this command starts. Fails for those that only `set` has.
-    pub(super) fn settings(&self) -> Result<SettingsWithProxy, ConfigError> {
+    pub(super) fn settings(&self) -> Result<Settings, ConfigError> {
+        let upnp = (self.upnp || self.no_upnp).then_some(self.upnp);
         match (&self.monthly, &self.hours) {
             (Some(_), _) => Err(ConfigError::NotYet("--monthly")),
             (_, Some(_)) => Err(ConfigError::NotYet("--hours")),
-            _ => Ok(self.unchecked()),
-        }
-    }
-
-    pub(super) fn unchecked(&self) -> SettingsWithProxy {
-        let settings = Settings {
-            listen: self.listen.clone(),
-            advertise: self.advertise.clone(),
-            bootstrap: self.bootstrap.clone(),
-            upnp: (self.upnp || self.no_upnp).then_some(self.upnp),
-            up: self.up,
-            down: self.down,
-            device: self.device.clone(),
-            gpu_share: self.gpu_share,
-            gpu_f16: self.gpu_f16,
-            threads: self.threads,
-            keep_history: self.keep_history.then_some(true),
-            writes_per_day: self.writes_per_day,
-            contribute: None,
-            stand: self.stand.then_some(true),
-        };
-        SettingsWithProxy {
-            settings,
-            proxy: self.proxy.clone(),
-            stun: self.stun.clone(),
-            engine: self.engine,
+            _ => Ok(Settings { upnp, ..self.remembered.clone() }),
         }
     }
 
@@ -154,34 +63,6 @@ impl NodeFlags {
     /// Applies `--least-step` to this process.
     pub(super) fn slow_down(&self) {
         slow_down(Duration::from_micros(self.least_step));
-    }
-}
-
-/// Checks `--stun`.
-pub(super) fn stun_server(text: &str) -> Result<String, String> {
-    text.parse::<StunServer>().map(|_| text.to_owned())
-}
-
-/// Parses `--proxy`, whose value may contain a password. clap's own parsers repeat an invalid value in their error.
-#[derive(Clone)]
-struct WithoutEcho;
-
-impl TypedValueParser for WithoutEcho {
-    type Value = ProxySetting;
-
-    fn parse_ref(
-        &self,
-        _: &clap::Command,
-        _: Option<&clap::Arg>,
-        value: &OsStr,
-    ) -> Result<ProxySetting, clap::Error> {
-        let value = if value == "env" {
-            std::env::var_os("DRIFTLESS_PROXY").unwrap_or_default()
-        } else {
-            value.into()
-        };
-        let setting = ProxySetting::try_from(value.to_string_lossy().into_owned());
-        setting.map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("--proxy: {error}\n")))
     }
 }
 
@@ -290,7 +171,7 @@ impl TableFileFlags {
 
 /// What to do with rows that have missing values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum GapsName {
+pub(crate) enum GapsName {
     /// Fail, and report the line number.
     Refuse,
     /// Impute: a missing number becomes the column's mean, and a missing category matches none of the known
@@ -368,6 +249,7 @@ impl PretrainedFlags {
 mod tests {
     use clap::Parser;
 
+    use super::NodeFlags;
     use crate::cli::tree::CommandLine;
 
     #[test]
@@ -375,5 +257,18 @@ mod tests {
         let line = ["driftless", "run", "--proxy", "ftp://ann:secret@proxy"];
         let error = CommandLine::try_parse_from(line).unwrap_err().to_string();
         assert!(error.contains("scheme") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn limits_of_the_whole_machine_point_to_set() {
+        let refused = |flags: NodeFlags| flags.settings().unwrap_err().to_string();
+        assert_eq!(
+            refused(NodeFlags { monthly: Some("50GB".into()), ..NodeFlags::default() }),
+            "--monthly limits the whole machine; use `driftless set --monthly`"
+        );
+        assert_eq!(
+            refused(NodeFlags { hours: Some("22-7".into()), ..NodeFlags::default() }),
+            "--hours limits the whole machine; use `driftless set --hours`"
+        );
     }
 }

@@ -1,57 +1,31 @@
-//! The command line. [`run_args`] runs any command in this process, and [`main`] is the whole program.
+//! The command line. [`main`] is the whole program.
 
-#[doc(hidden)]
-pub mod child;
-#[doc(hidden)]
-pub mod commands;
+mod child;
+mod commands;
 mod costs;
-#[doc(hidden)]
-pub mod demo;
+pub(crate) mod demo;
 mod flags;
 mod overview;
-mod released;
 mod terms;
 mod tree;
 
-use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use tracing_subscriber::EnvFilter;
 
 use crate::error::CommandError;
+use crate::terminal::output::{self, Output};
+use crate::terminal::report::{Line, Report};
+use crate::terminal::streams::{self, Log, Stdout};
 use crate::terminal::{hints, signals};
 use driftless_runtime::engine::{gpu_driver, memory};
-use output::Output;
-use report::{Line, Report};
-use streams::{Log, Stdout};
 use tree::CommandLine;
 
-#[doc(hidden)]
-pub use released::Invocation;
-pub use released::{Arguments, Command, run};
-
-#[doc(hidden)]
-pub use crate::daemon::local_socket;
-pub use crate::terminal::report;
-#[doc(hidden)]
-pub use crate::terminal::{output, streams};
-
-/// The error type of commands, and its mapping to exit codes.
-pub mod error {
-    pub use crate::error::CommandError;
-}
-
-#[doc(hidden)]
-pub mod kept {
-    pub use super::released::PrivacyArguments;
-}
-
-#[doc(hidden)]
-pub mod settings {
-    pub use super::released::{NetworkArguments, typed};
-    pub use crate::daemon::settings::{Config, ConfigError, Settings, cores, data_folder, loopback, resolve};
+/// The subcommands with their flags and help.
+pub fn command() -> clap::Command {
+    CommandLine::command()
 }
 
 /// The `driftless` program: parses the process's arguments, sets up logging and the async runtime, and runs the command.
@@ -74,18 +48,6 @@ pub fn main() -> ExitCode {
         Err(error) => {
             eprintln!("error: cannot start the async runtime: {error}");
             ExitCode::FAILURE
-        }
-    }
-}
-
-/// Runs a command line, whose first word is the program's name, and returns its exit code.
-pub async fn run_args(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> ExitCode {
-    match CommandLine::try_parse_from(words) {
-        Ok(line) => execute(line).await,
-        Err(error) => {
-            // This is also how `--help` is printed. A closed stream does not change the exit code.
-            let _ = error.print();
-            ExitCode::from(error.exit_code() as u8)
         }
     }
 }

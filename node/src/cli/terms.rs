@@ -23,7 +23,7 @@ const FEW_ROWS: u64 = 32;
 // What a joiner requires of a session. The requirements are stored, and also hold for `run`.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Session terms")]
-pub(crate) struct TermsArguments {
+pub(crate) struct TermsFlags {
     /// Print the session's terms, check them against the flags below, and exit without joining.
     #[arg(long, conflicts_with = "list")]
     pub show_terms: bool,
@@ -52,7 +52,7 @@ fn key(text: &str) -> Result<PeerKey, &'static str> {
     PeerKey::from_hex(text.trim()).ok_or("a key has 64 hex digits; `driftless identity` prints it")
 }
 
-impl TermsArguments {
+impl TermsFlags {
     fn requirements(&self) -> Requirements {
         Requirements {
             closed: self.require_closed,
@@ -76,7 +76,7 @@ impl TermsArguments {
 pub(super) fn show(
     folder: &SessionFolder,
     manifest: &SignedManifest,
-    arguments: &TermsArguments,
+    arguments: &TermsFlags,
     budget: Option<Budget>,
     output: Output,
 ) -> Result<(), CommandError> {
@@ -111,7 +111,7 @@ pub(super) fn for_creator(
 ) -> Result<(), CommandError> {
     let charter = Charter::new(manifest.clone()).map_err(NodeError::from)?;
     check_site_rules(folder, &charter, budget)?;
-    let requirements = TermsArguments::default().all_requirements(folder)?;
+    let requirements = TermsFlags::default().all_requirements(folder)?;
     if manifest.data.is_private() {
         let lines = Disclosed::all(&charter, &requirements, budget.is_some(), true)
             .iter()
@@ -126,7 +126,7 @@ pub(super) fn for_creator(
 pub(super) fn text(
     folder: &SessionFolder,
     manifest: &SignedManifest,
-    arguments: &TermsArguments,
+    arguments: &TermsFlags,
     budget: Option<Budget>,
 ) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
@@ -138,7 +138,7 @@ pub(super) fn text(
 pub(super) fn accept(
     folder: &SessionFolder,
     manifest: &SignedManifest,
-    arguments: &TermsArguments,
+    arguments: &TermsFlags,
     budget: Option<Budget>,
     trains: bool,
     output: Output,

@@ -5,29 +5,14 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 use super::commands::StateArgument;
-use super::commands::audit::AuditArguments;
-use super::commands::bench::ServeBlobsArguments;
-use super::commands::chat::ChatArguments;
-use super::commands::doctor::DoctorArguments;
-use super::commands::guests::RevokeArguments;
-use super::commands::history::HistoryArguments;
-use super::commands::identity::IdentityArguments;
-use super::commands::import::ImportArguments;
-use super::commands::manuals::{CompletionsArguments, ManArguments};
-use super::commands::peer::PeerArguments;
-use super::commands::preview::PreviewArguments;
-use super::commands::remove::RemoveArguments;
-use super::commands::service::ServiceArguments;
-use super::commands::sessions::{EndArguments, ResetArguments, ResumeArguments, SessionArgument, about};
-use super::commands::set::SetArguments;
-use super::commands::verify::VerifyArguments;
+use super::commands::sessions::{SessionArgument, about};
 use super::commands::{
     accept, audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity,
     import, invitations, join, list, manuals, members, new, peer, place, plan, predict, preview, remove, run,
     sample, service, sessions, set, status, stop, summarize, verify,
 };
 use super::{demo, overview};
-use crate::daemon::local_socket::Verb;
+use crate::daemon::local_socket::{Question, Verb};
 use crate::daemon::settings;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
@@ -83,16 +68,16 @@ pub(super) enum Command {
     /// List the sessions in the data folder.
     #[command(after_help = "Example: driftless list")]
     List,
-    Remove(RemoveArguments),
-    Set(Box<SetArguments>),
+    Remove(remove::Options),
+    Set(Box<set::Options>),
     /// Print the address of the running node's dashboard, which only this machine can open.
     ///
     /// The address contains a secret token, and stays the same after a restart. The node also serves Prometheus metrics there.
     /// If no node is running, the page is a file with the stored summaries.
     #[command(after_help = "Example: driftless dashboard")]
     Dashboard,
-    Service(ServiceArguments),
-    Doctor(DoctorArguments),
+    Service(service::Options),
+    Doctor(doctor::Options),
     /// Show the status of the running sessions.
     ///
     /// If no node is running, the stored summaries go to standard error, and the exit code is 1.
@@ -101,51 +86,51 @@ pub(super) enum Command {
     /// Pause training. The peer keeps following the session and voting, and frees its engine's memory after five minutes.
     #[command(after_help = "Example: driftless pause")]
     Pause(sessions::PauseOptions),
-    Resume(ResumeArguments),
+    Resume(sessions::ResumeOptions),
     /// Finish the current round, then leave the session.
     #[command(after_help = "Example: driftless finish 1f3a")]
-    Finish(EndArguments),
+    Finish(sessions::EndOptions),
     /// Leave the session immediately. Its folder is kept.
     #[command(after_help = "Example: driftless leave 1f3a")]
-    Leave(EndArguments),
-    Reset(ResetArguments),
+    Leave(sessions::EndOptions),
+    Reset(sessions::ResetOptions),
     Change(change::Options),
-    Verify(VerifyArguments),
-    History(HistoryArguments),
+    Verify(verify::Options),
+    History(history::Options),
     Members(members::Options),
-    Audit(AuditArguments),
+    Audit(audit::Options),
     Invite(guests::InviteOptions),
     Accept(accept::Options),
-    Revoke(RevokeArguments),
+    Revoke(guests::RevokeOptions),
     /// List the invitations of this peer that can still be used. `driftless revoke ID` revokes one.
     #[command(after_help = "Example: driftless invitations ward")]
     Invitations(StateArgument),
     Eval(eval::Options),
     Predict(predict::Options),
     Sample(sample::Options),
-    Chat(ChatArguments),
+    Chat(chat::Options),
     Export(export::Options),
-    Import(ImportArguments),
-    Preview(PreviewArguments),
+    Import(import::Options),
+    Preview(preview::Options),
     Summarize(summarize::SummarizeOptions),
-    Schema(summarize::SchemaArguments),
+    Schema(summarize::MergeOptions),
     Plan(plan::Options),
     Bench(bench::Options),
     /// List the GPUs that can be selected with `--device gpu:NAME`.
     #[command(after_help = "Example: driftless devices --json")]
     Devices,
-    Identity(IdentityArguments),
-    Completions(CompletionsArguments),
-    Man(ManArguments),
+    Identity(identity::Options),
+    Completions(manuals::CompletionsOptions),
+    Man(manuals::ManOptions),
     /// A peer of `demo`.
     #[command(name = "__peer", hide = true)]
-    Peer(PeerArguments),
+    Peer(peer::Options),
     /// Moves a model of the Python package into its folder.
     #[command(name = "__place", hide = true)]
     Place(place::Options),
     /// The serving process of `bench blobs`.
     #[command(name = "__serve-blobs", hide = true)]
-    ServeBlobs(ServeBlobsArguments),
+    ServeBlobs(bench::ServeBlobsOptions),
     /// The process that asks the drivers for their GPUs.
     #[command(name = gpu_driver::LIST_COMMAND, hide = true)]
     ListGpus,
@@ -154,7 +139,7 @@ pub(super) enum Command {
 /// Runs the subcommand.
 pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), CommandError> {
     let dir = || settings::data_folder(line.dir.as_deref());
-    let hub = || settings::SettingsWithProxy::default().hub(dir().ok(), output);
+    let hub = || settings::Settings::default().hub(dir().ok(), output);
     match &line.command {
         Command::Demo(options) => demo::train(options, line.dir.as_deref(), line.verbose, output).await,
         Command::New(options) => new::run(options, dir()?, output).await,
@@ -172,7 +157,12 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
         Command::Change(options) => change::run(options, &dir()?, output).await,
         Command::Pause(sessions::PauseOptions { which, offline }) => {
-            sessions::send_request(&dir()?, about(Verb::Pause, which).going_offline(*offline), output).await
+            sessions::send_request(
+                &dir()?,
+                Question { offline: *offline, ..about(Verb::Pause, which) },
+                output,
+            )
+            .await
         }
         Command::Resume(options) => {
             let verb = if options.vote { Verb::Vote } else { Verb::Resume };

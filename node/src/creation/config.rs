@@ -1,6 +1,6 @@
 //! Builds and signs a manifest from the creator's configuration, including its file list and genesis digest.
 
-pub use super::listing::list_data;
+pub(crate) use super::listing::list_data;
 pub(crate) use super::listing::{check_vocabulary, list_data_as, list_file, list_files};
 
 use std::path::PathBuf;
@@ -18,13 +18,13 @@ use rand::rngs::SysRng;
 
 use super::draft::Draft;
 use driftless_runtime::engine::shape_of;
-pub use driftless_runtime::session::node::NewSession;
+pub(crate) use driftless_runtime::session::node::NewSession;
 use driftless_runtime::session::node::SessionFiles;
 
-pub use super::presets::{Overrides, preset_for, preset_of};
-pub use driftless_presets::TermsError;
+pub(crate) use super::presets::{Overrides, preset_of};
+pub(crate) use driftless_presets::TermsError;
 pub(crate) use driftless_presets::defaults::clip_for;
-pub use driftless_presets::defaults::{MOST_TOKENS, deadline_for};
+pub(crate) use driftless_presets::defaults::{MOST_TOKENS, deadline_for};
 
 /// The configuration that a session's creator chooses; the rest comes from the model's preset.
 #[derive(Debug, Clone)]
@@ -54,7 +54,7 @@ pub struct SessionConfig {
 }
 
 /// 32 bytes of the operating system's randomness.
-pub fn random_seed() -> Result<[u8; 32], TermsError> {
+pub(crate) fn random_seed() -> Result<[u8; 32], TermsError> {
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| TermsError::Randomness(error.to_string()))?;
     Ok(seed)
@@ -68,7 +68,7 @@ pub fn create(config: &SessionConfig, creator: &Signer) -> Result<NewSession, Te
 }
 
 /// The same with a data section that is known already.
-pub fn create_with_data(
+pub(crate) fn create_with_data(
     config: &SessionConfig,
     data: Data,
     seed: [u8; 32],
@@ -78,7 +78,7 @@ pub fn create_with_data(
 }
 
 /// The same with the files of a pretrained model.
-pub fn create_with_files(
+pub(crate) fn create_with_files(
     config: &SessionConfig,
     data: Data,
     files: SessionFiles,
@@ -154,7 +154,7 @@ pub fn complete(
 }
 
 /// The number of tokens that `slots` closed slots count, all streams together.
-pub fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
+pub(crate) fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
     let rounds = slots.div_ceil(u64::from(preset.method.streams()));
     let steps = rounds.saturating_mul(u64::from(preset.method.period()));
     let per_step = u64::from(preset.training.batch) * u64::from(preset.model.context());
@@ -162,7 +162,7 @@ pub fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
 }
 
 /// The named model's shape as the engine has it; for benchmarks.
-pub fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> {
+pub(crate) fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> {
     Ok(shape_of(&Model::named(name)?))
 }
 

@@ -9,8 +9,8 @@ use crate::creation::config::{self, Overrides};
 use crate::creation::request::for_estimates;
 use crate::creation::tuning;
 use crate::error::CommandError;
-use crate::terminal::output::bytes;
-use driftless_runtime::engine::total_memory;
+use driftless_protocol::basics::quantity::bytes;
+use driftless_runtime::engine::memory;
 
 /// The rank of `--lora` without a value.
 const RANK: u16 = 16;
@@ -97,7 +97,7 @@ fn adapters(rank: u16) -> Adapters {
 /// Checks that the model's weights fit into memory as float32, before any is read.
 pub(crate) fn check_loadable(shape: &Shape) -> Result<(), CommandError> {
     let needed = 4 * shape.parameter_count().max(shape.base_count()) as u64;
-    match total_memory().filter(|total| needed > *total) {
+    match memory::total().filter(|total| needed > *total) {
         None => Ok(()),
         Some(total) => Err(CommandError::Failed(format!(
             "this model does not fit: its weights alone need {} of memory, but this machine has {}; use a smaller \

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::original;
 use crate::pytorch::{Choice, suits_both};
-use crate::terminal::output::bytes;
+use driftless_protocol::basics::quantity::bytes;
 
 /// The usual sizes of GPUs, in GiB.
 const GPU_SIZES: [u64; 9] = [4, 6, 8, 12, 16, 24, 32, 48, 80];

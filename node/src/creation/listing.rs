@@ -10,7 +10,7 @@ use super::config::TermsError;
 use driftless_runtime::engine::shape_of;
 
 /// The data section for these text files or tables.
-pub fn list_data(
+pub(crate) fn list_data(
     paths: &[PathBuf],
     tokenizer: Option<&Path>,
     model: &Model,

@@ -1,6 +1,6 @@
 //! Default hyperparameters for fine-tuning, chosen so that a pretrained model does not forget.
 
-pub use driftless_presets::tuning::{EPOCHS, METHOD, apply, preset};
+pub(crate) use driftless_presets::tuning::{EPOCHS, apply, preset};
 
 use super::config::SessionConfig;
 
@@ -8,6 +8,6 @@ use super::config::SessionConfig;
 pub(crate) const INSTRUCTION_EPOCHS: u32 = 3;
 
 /// Chooses H so that training on `tokens` with this many `peers` has enough synchronizations.
-pub fn set_period(config: &mut SessionConfig, tokens: u64, peers: u32) {
+pub(crate) fn set_period(config: &mut SessionConfig, tokens: u64, peers: u32) {
     driftless_presets::tuning::set_period(&mut config.preset, tokens, peers);
 }

@@ -10,7 +10,8 @@ use super::hub::Name;
 use super::original;
 use super::request::Request;
 use super::source::Source;
-use crate::terminal::output::{bytes, duration};
+use crate::terminal::output::duration;
+use driftless_protocol::basics::quantity::bytes;
 
 /// The creator trains alone until the others have the model.
 pub(crate) struct WholeJob {

@@ -15,8 +15,8 @@ use crate::creation::hub::Hub;
 use crate::daemon::foreground::Opening;
 use crate::daemon::model_sources::ModelSources;
 use crate::error::CommandError;
-use crate::terminal::output::bytes;
 use driftless_network::bandwidth::Caps;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::session::node::{JoinHooks, JoinProgress, Node, NodeError, Reading, outage_note};
 
 /// What an invitation's peers say about their session.
@@ -138,6 +138,6 @@ pub(crate) async fn download(
     let model =
         |charter, blobs, traffic| sources.fetch(hub, &session, charter, blobs, traffic, &activity).boxed();
     let hooks = JoinHooks { progress: &mut progress, outage: &outage, model: Some(&model) };
-    node.join_with(invitation, data, reading, caps, hooks).await?;
+    node.join(invitation, data, reading, caps, hooks).await?;
     Ok(follows)
 }

@@ -12,12 +12,11 @@ use crate::daemon::foreground::{Foreground, Opening};
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Handover, Question, Verb, ask};
 use crate::daemon::model_sources::ModelSources;
-use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
+use crate::daemon::settings::{Config, Settings};
 use crate::error::CommandError;
 use crate::error::no_privacy;
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::short;
-use driftless_network::control::Proxy;
 use driftless_runtime::privacy::Ledger;
 use driftless_runtime::session::node::Reading;
 use driftless_runtime::store::{Folder, SessionFolder};
@@ -37,7 +36,7 @@ pub(crate) struct OtherNode {
 }
 
 impl OtherNode {
-    /// The node that is running in a data folder, unless it is stopping or from an earlier release.
+    /// The node that is running in a data folder, unless it is stopping.
     pub(crate) async fn find(dir: &std::path::Path) -> Option<OtherNode> {
         let folder = Folder::open(dir).ok()?;
         let overview = ask(&folder, Question::new(Verb::Overview, None)).await.ok()?.pop()?;
@@ -62,10 +61,10 @@ impl OtherNode {
     pub(crate) fn check(
         &self,
         settings: &Settings,
-        has_proxy: bool,
+        config: &Config,
         output: Output,
     ) -> Result<(), CommandError> {
-        if has_proxy && !self.is("has_proxy") {
+        if config.node.proxy.is_some() && !self.is("has_proxy") {
             let text = "the running node has no proxy; end it with `driftless stop`, or use another --dir";
             return Err(CommandError::Failed(text.into()));
         }
@@ -83,18 +82,21 @@ impl OtherNode {
     pub(crate) async fn open(
         &self,
         session: &SessionFolder,
-        typed: &SettingsWithProxy,
+        typed: &Settings,
         uses_script: bool,
         output: Output,
     ) -> Result<(), CommandError> {
         let (id, name) = (session.prefix().unwrap_or_default(), session.manifest()?.manifest().name.clone());
         let handover = Handover {
-            settings: toml_of(&typed.settings)?,
-            engine: typed.engine,
+            settings: typed.clone().without_network().to_toml()?,
             uses_script,
             ..Handover::default()
         };
-        ask(&self.folder, Question::new(Verb::Open, Some(id.into())).handing_over(handover)).await?;
+        ask(
+            &self.folder,
+            Question { handover: Some(handover), ..Question::new(Verb::Open, Some(id.into())) },
+        )
+        .await?;
         output.result(&json!({ "event": "handed_over", "session": id, "name": name }), || {
             crate::terminal::hints::with_dir(&format!(
                 "the running node has taken over {name}; `driftless status` shows its progress"
@@ -122,7 +124,7 @@ impl OtherNode {
             }
         };
         let answer = tokio::select! {
-            answer = ask(&self.folder, Question::new(verb, None).handing_over(handover)) => answer,
+            answer = ask(&self.folder, Question { handover: Some(handover), ..Question::new(verb, None) }) => answer,
             never = watching => never,
         };
         progress.clear();
@@ -130,22 +132,17 @@ impl OtherNode {
     }
 }
 
-fn toml_of(settings: &Settings) -> Result<String, CommandError> {
-    toml::to_string(settings).map_err(|error| CommandError::Failed(error.to_string()))
-}
-
 impl Host {
     /// Finds the running node, or starts one. `typed` are the command's flags, and the rest is resolved from them.
     pub(crate) async fn start(
-        typed: &SettingsWithProxy,
+        typed: &Settings,
         config: &Config,
-        proxy: Option<Proxy>,
         output: Output,
     ) -> Result<Host, CommandError> {
         typed.prepare_start(&config.node.dir, output)?;
         match OtherNode::find(&config.node.dir).await {
-            Some(node) => node.check(&typed.settings, proxy.is_some(), output).map(|()| Host::Other(node)),
-            None => Ok(Host::Own(Box::new(Foreground::start(config, proxy, output).await?))),
+            Some(node) => node.check(typed, config, output).map(|()| Host::Other(node)),
+            None => Ok(Host::Own(Box::new(Foreground::start(config, output).await?))),
         }
     }
 
@@ -201,13 +198,13 @@ impl Host {
         invitation: &Invitation,
         (data, columns): (&[PathBuf], &[String]),
         model: ModelSources,
-        typed: &SettingsWithProxy,
+        typed: &Settings,
         output: Output,
     ) -> Result<(), CommandError> {
         match self {
             Host::Own(foreground) => {
                 let (node, (sender, updates)) = (foreground.node().clone(), progress_of(invitation));
-                let caps = typed.resolve(node.folder().path().to_owned())?.0.caps;
+                let caps = typed.resolve(node.folder().path().to_owned())?.caps;
                 let reading = Reading { columns, note: &move |line| output.note(line) };
                 let hub = typed.clone().hub(Some(node.folder().path().to_owned()), output);
                 let follows = foreground
@@ -225,7 +222,7 @@ impl Host {
                     data,
                     columns,
                     model,
-                    settings: toml_of(&typed.settings)?,
+                    settings: typed.clone().without_network().to_toml()?,
                     ..Handover::default()
                 };
                 let answer = node.errand(Verb::Fetch, invitation, handover, output).await?;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use crate::daemon::foreground::Foreground;
 use crate::daemon::host::OtherNode;
 use crate::daemon::saved;
-use crate::daemon::settings::{Config, ProxySetting, Settings, SettingsWithProxy};
+use crate::daemon::settings::{Config, Settings};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 use crate::terminal::signals::Signals;
-use driftless_network::control::{ControlError, Proxy};
+use driftless_network::control::ControlError;
 use driftless_runtime::engine::table::TableReader;
 use driftless_runtime::offline;
 use driftless_runtime::privacy::Ledger;
@@ -22,39 +22,27 @@ use driftless_runtime::store::{Folder, SessionFolder};
 /// Interval between attempts to bind the listen address.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// What [`run`] runs, and how. Start from the default.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// Settings that override those stored in the data folder. The network settings among them are stored.
-    pub settings: Settings,
+/// What [`run`] runs, and how.
+pub(crate) struct Resumption {
     /// The name or ID prefix of the only session to run. If a node is running in the folder already, it takes that over.
     pub session: Option<String>,
     /// Whether to keep running without a session, so that `driftless join` and `driftless new` can hand theirs over.
     pub wait: bool,
     /// Whether complete sessions stay online.
     pub keep_serving: bool,
-    /// Whether to print JSON events instead of text.
-    pub json: bool,
-    pub(crate) proxy: Option<ProxySetting>,
-    pub(crate) stun: Option<String>,
-    pub(crate) engine: Option<crate::pytorch::EngineName>,
-    pub(crate) folder_moved: bool,
+    /// Whether the user has confirmed that this is the data folder's only and newest copy.
+    pub folder_moved: bool,
 }
 
-/// Runs the sessions of the data folder `dir` until they end, or until `stop` resolves or the process is interrupted.
+/// Runs the sessions of the data folder `dir` until they end or the process is interrupted.
 ///
-/// Call it once per process: it handles signals and prints to standard output, and stopping cancels all training.
-pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
-    let (output, mut typed) = (
-        Output::new(options.json),
-        SettingsWithProxy {
-            settings: options.settings,
-            proxy: options.proxy,
-            stun: options.stun,
-            engine: options.engine,
-        },
-    );
+/// The `typed` settings override those stored in the data folder. The network settings among them are stored.
+pub(crate) async fn run(
+    dir: PathBuf,
+    mut typed: Settings,
+    options: Resumption,
+    output: Output,
+) -> Result<(), CommandError> {
     let folder = if options.wait { Folder::create(dir)? } else { Folder::open(dir)? };
     let mut sessions = match &options.session {
         Some(name) => vec![offline::pick(&folder, Some(name))?],
@@ -71,20 +59,19 @@ pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>)
     let given = typed.clone();
     if let [session] = sessions.as_slice() {
         // Under an earlier release, the folder's other sessions may have stored other proxies.
-        typed.proxy =
-            typed.proxy.or_else(|| SettingsWithProxy::of_session(folder.path(), session).ok()?.proxy);
+        typed.proxy = typed.proxy.or_else(|| Settings::of_session(folder.path(), session).ok()?.proxy);
     }
-    let (config, proxy) = typed.resolve(folder.path().to_owned())?;
+    let config = typed.resolve(folder.path().to_owned())?;
     if let ([session], Some(_), false) =
         (sessions.as_slice(), &options.session, options.keep_serving || options.folder_moved)
         && let Some(node) = OtherNode::find(folder.path()).await.filter(|node| !node.has(session))
     {
-        node.check(&typed.settings, proxy.is_some(), output)?;
+        node.check(&typed, &config, output)?;
         given.remember_network(&folder)?;
         return node.open(session, &typed, false, output).await;
     }
     typed.prepare_start(folder.path(), output)?;
-    let mut foreground = start(&config, proxy, output).await?;
+    let mut foreground = start(&config, output).await?;
     // A node must be able to start on a full disk.
     if let Err(error) = given.remember_network(&folder) {
         output.note(&format!("warning: the network settings apply to this run only: {error}"));
@@ -118,21 +105,21 @@ pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>)
     }
     match (opened, failed) {
         // A service manager would start it again after `driftless stop`.
-        _ if options.wait => foreground.run(stop).await.or(Ok(())),
+        _ if options.wait => foreground.run(std::future::pending()).await.or(Ok(())),
         (0, Some(error)) => Err(error),
         (_, failed) => {
-            foreground.run(stop).await?;
+            foreground.run(std::future::pending()).await?;
             failed.map_or(Ok(()), Err)
         }
     }
 }
 
 /// Starts the node once the machine has its listen address. After a boot, the network may come up late.
-async fn start(config: &Config, proxy: Option<Proxy>, output: Output) -> Result<Foreground, CommandError> {
+async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
     let mut signals = Signals::new()?;
     let mut reported = false;
     loop {
-        let address = match Foreground::start(config, proxy.clone(), output).await {
+        let address = match Foreground::start(config, output).await {
             Err(CommandError::Node(NodeError::Control(ControlError::Listen { address, source })))
                 if source.kind() == ErrorKind::AddrNotAvailable =>
             {
@@ -162,7 +149,7 @@ fn table_notes(session: &SessionFolder) -> Option<Vec<String>> {
 async fn open(
     foreground: &mut Foreground,
     session: &SessionFolder,
-    typed: &SettingsWithProxy,
+    typed: &Settings,
 ) -> Result<(), CommandError> {
     let id = foreground.add(session, typed.clone(), false)?;
     foreground.resume(id).await

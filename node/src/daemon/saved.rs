@@ -6,7 +6,7 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::Manifest;
 
-use crate::daemon::settings::{ConfigError, SettingsWithProxy};
+use crate::daemon::settings::{ConfigError, Settings};
 use crate::error::CommandError;
 use crate::error::no_privacy;
 use crate::terminal::files;
@@ -29,14 +29,13 @@ const LEFT: &str = "left";
 /// Stores the options and invitation of a session.
 pub(crate) fn keep(
     folder: &SessionFolder,
-    typed: &SettingsWithProxy,
+    typed: &Settings,
     invitation: Option<&str>,
 ) -> Result<(), CommandError> {
     if let Some(text) = invitation {
         folder.put(INVITATION, text.trim().as_bytes())?;
     }
-    let text = toml::to_string(typed).map_err(|error| CommandError::Failed(error.to_string()))?;
-    Ok(folder.put(OPTIONS, text.as_bytes())?)
+    Ok(folder.put(OPTIONS, typed.to_toml()?.as_bytes())?)
 }
 
 /// Stores the privacy budget of a session before its folder can be run: the `typed` one, or the one of the `parent` session that
@@ -90,16 +89,16 @@ pub(crate) fn promise(
 /// keeps the old ticket if the new invitation is only for following.
 pub(crate) fn joined_before(
     dir: &Path,
-    typed: SettingsWithProxy,
+    typed: Settings,
     invitation: Invitation,
-) -> Result<(SettingsWithProxy, Invitation), CommandError> {
+) -> Result<(Settings, Invitation), CommandError> {
     let Ok(folder) = Folder::open(dir.to_owned()) else { return Ok((typed, invitation)) };
     let folder = folder.session(invitation.session);
     if !folder.exists() {
         return Ok((typed, invitation));
     }
-    let mut before = SettingsWithProxy::of_session(dir, &folder)?;
-    before.settings.contribute = None;
+    let mut before = Settings::of_session(dir, &folder)?;
+    before.contribute = None;
     let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
     let ticket = invitation
         .ticket
@@ -110,8 +109,8 @@ pub(crate) fn joined_before(
 }
 
 /// The options given when the session was created or joined.
-pub(crate) fn settings(folder: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
-    SettingsWithProxy::read(&folder.path().join(OPTIONS))
+pub(crate) fn settings(folder: &SessionFolder) -> Result<Settings, ConfigError> {
+    Settings::read(&folder.path().join(OPTIONS))
 }
 
 /// Creates a folder for TensorBoard, and stores its path.
@@ -174,15 +173,13 @@ pub(crate) fn with_invitation(options: SessionOptions, invitation: &Invitation) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::settings::Settings;
 
     #[test]
     fn a_session_comes_back_as_it_was_joined() {
         let dir = tempfile::tempdir().unwrap();
         let folder = SessionFolder::at(dir.path());
-        assert_eq!(settings(&folder).unwrap(), SettingsWithProxy::default());
+        assert_eq!(settings(&folder).unwrap(), Settings::default());
         let typed = Settings { contribute: Some(false), up: "5Mbit".parse().ok(), ..Settings::default() };
-        let typed = SettingsWithProxy::from(typed);
         keep(&folder, &typed, Some("driftless1-x\n")).unwrap();
         assert_eq!(settings(&folder).unwrap(), typed);
         std::fs::write(dir.path().join(OPTIONS), "follow = true").unwrap();

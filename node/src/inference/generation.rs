@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::streams::Stdout;
 use driftless_runtime::engine::device::cores;
-use driftless_runtime::engine::{shape_of, total_memory};
+use driftless_runtime::engine::{memory, shape_of};
 use driftless_runtime::offline::Offline;
 
 /// The most tokens that the model sees, unless it was trained on more. It bounds the KV cache.
@@ -70,7 +70,7 @@ pub(crate) fn language_model(offline: &Offline, threads: Option<usize>) -> Resul
     let shape = shape_of(&offline.charter.manifest.model);
     match shape.text() {
         // Merging is faster per token, but needs the base model in f32, and twice for a moment.
-        Some(_) if total_memory().is_some_and(|total| 8 * shape.base_count() as u64 > total / 2) => {
+        Some(_) if memory::total().is_some_and(|total| 8 * shape.base_count() as u64 > total / 2) => {
             evaluator(offline, &offline.state, threads, 1)
         }
         Some(_) => {

@@ -3,11 +3,11 @@
 pub(crate) mod files;
 pub(crate) mod hints;
 pub(crate) mod log_file;
-pub mod output;
+pub(crate) mod output;
 pub(crate) mod prompt;
 pub mod report;
 #[allow(unreachable_pub)]
 pub(crate) mod signals;
-pub mod streams;
+pub(crate) mod streams;
 pub(crate) mod tensorboard;
 pub(crate) mod verification;

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::terminal::hints;
 use crate::terminal::report::Line;
 use crate::terminal::streams::{self, Stderr, Stdout};
-pub use driftless_runtime::text::duration;
+pub(crate) use driftless_runtime::text::duration;
 
 /// Interval between progress lines when there is no terminal.
 pub(crate) const PLAIN_EVERY: Duration = Duration::from_secs(5);
@@ -33,33 +33,33 @@ pub(crate) fn is_verbose() -> bool {
 
 /// A command's output mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Output {
+pub(crate) struct Output {
     json: bool,
 }
 
 impl Output {
     /// Lines of JSON, or text.
-    pub fn new(json: bool) -> Output {
+    pub(crate) fn new(json: bool) -> Output {
         Output { json }
     }
 
     /// Whether `--json` was given.
-    pub fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         self.json
     }
 
     /// Whether progress can be drawn.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         !self.json && io::stderr().is_terminal()
     }
 
     /// A result: an object with `--json`, else the text.
-    pub fn result(&self, object: &impl Serialize, text: impl FnOnce() -> String) {
+    pub(crate) fn result(&self, object: &impl Serialize, text: impl FnOnce() -> String) {
         if self.json { self.object(object) } else { say(Stdout, &text()) }
     }
 
     /// An object, with `--json`; nothing else otherwise.
-    pub fn object(&self, object: &impl Serialize) {
+    pub(crate) fn object(&self, object: &impl Serialize) {
         if !self.json {
             return;
         }
@@ -70,14 +70,14 @@ impl Output {
     }
 
     /// A result's text; nothing with `--json`.
-    pub fn text(&self, text: &str) {
+    pub(crate) fn text(&self, text: &str) {
         if !self.json {
             say(Stdout, text);
         }
     }
 
     /// Prints a note to standard error.
-    pub fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         crate::terminal::log_file::write(text);
         self.status(text);
     }
@@ -88,7 +88,7 @@ impl Output {
     }
 
     /// Prints a node's event as JSON or as text.
-    pub fn line(&self, line: &Line, progress: &Progress) {
+    pub(crate) fn line(&self, line: &Line, progress: &Progress) {
         if self.json {
             return self.object(line);
         }
@@ -106,7 +106,7 @@ fn say(mut to: impl Write, text: &str) {
 
 /// A progress bar or line.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     printed: Option<Instant>,
     /// Time and position of the first update, so that earlier work does not distort the estimate.
@@ -116,7 +116,7 @@ pub struct Progress {
 
 impl Progress {
     /// Progress towards `total`, if that is known.
-    pub fn new(output: Output, total: Option<u64>) -> Progress {
+    pub(crate) fn new(output: Output, total: Option<u64>) -> Progress {
         let style = match total {
             Some(_) => "{bar:12} {percent:>3}%  {eta} left  {wide_msg}",
             None => "{spinner}  {elapsed}  {wide_msg}",
@@ -142,7 +142,7 @@ impl Progress {
     }
 
     /// A progress line that is never shown.
-    pub fn hidden() -> Progress {
+    pub(crate) fn hidden() -> Progress {
         Progress { bar: None, printed: None, begun: None, plain: false }
     }
 
@@ -151,7 +151,7 @@ impl Progress {
     }
 
     /// Updates the progress.
-    pub fn set(&mut self, position: u64, total: Option<u64>, message: String) {
+    pub(crate) fn set(&mut self, position: u64, total: Option<u64>, message: String) {
         if let Some(bar) = &self.bar {
             if streams::terminal_is_behind() {
                 return;
@@ -181,7 +181,7 @@ impl Progress {
     }
 
     /// A line above the progress.
-    pub fn above(&self, text: &str) {
+    pub(crate) fn above(&self, text: &str) {
         let text = &hints::with_dir(text);
         match &self.bar {
             Some(bar) => bar.suspend(|| say(Stdout, text)),
@@ -190,7 +190,7 @@ impl Progress {
     }
 
     /// Removes the progress bar.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }
@@ -200,29 +200,6 @@ impl Progress {
 fn left(elapsed: Duration, position: u64, total: u64) -> Option<Duration> {
     let share = position as f64 / total as f64;
     (share > 0.0 && share <= 1.0).then(|| elapsed.mul_f64((1.0 - share) / share))
-}
-
-/// Formats a byte count for people.
-pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = count as f64;
-    let mut unit = 0;
-    while value >= 999.5 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    match unit {
-        0 => format!("{count} B"),
-        _ if value < 9.995 => format!("{value:.2} {}", UNITS[unit]),
-        _ if value < 99.95 => format!("{value:.1} {}", UNITS[unit]),
-        _ => format!("{value:.0} {}", UNITS[unit]),
-    }
-}
-
-/// Formats a table row with fixed-width cells.
-pub fn columns(cells: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
-    let line: String = cells.into_iter().map(|cell| format!("  {:>8}", cell.to_string())).collect();
-    line.trim_end().to_owned()
 }
 
 #[cfg(test)]
@@ -240,10 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
-        let texts = [0, 999, 1000, 12_345, 999_499, 999_500, 250_000_000, 3_400_000_000_000].map(bytes);
-        let expected = ["0 B", "999 B", "1.00 kB", "12.3 kB", "999 kB", "1.00 MB", "250 MB", "3.40 TB"];
-        assert_eq!(texts, expected);
+    fn times_are_short() {
         let texts = [0, 61, 3_700].map(|seconds| duration(Duration::from_secs(seconds)));
         assert_eq!(texts, ["0 s", "1 min 01 s", "1 h 01 min"]);
         assert_eq!(left(Duration::from_secs(10), 1, 4), Some(Duration::from_secs(30)));

@@ -27,7 +27,7 @@ pub(crate) struct Signals {
 impl Signals {
     /// From now on they do not end the process by themselves. So that the process can always act on them, its output
     /// stops blocking too.
-    pub fn new() -> Result<Signals, CommandError> {
+    pub(crate) fn new() -> Result<Signals, CommandError> {
         streams::stop_blocking()
             .map_err(|error| CommandError::Failed(format!("cannot start a thread for output: {error}")))?;
         let mut watcher = Signals::listen()?;
@@ -44,7 +44,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         loop {
             self.signals.next().await;
             let now = Instant::now();

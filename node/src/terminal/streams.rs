@@ -135,7 +135,7 @@ impl Write for Stderr {
 
 /// The log's writer. Log records quote what other peers sent, so control characters are escaped.
 #[derive(Debug)]
-pub struct Log;
+pub(crate) struct Log;
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -1,6 +1,7 @@
 //! Shows the progress of a folder's verification.
 
-use super::output::{Output, Progress, bytes};
+use crate::terminal::output::{Output, Progress};
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline::verify::Step;
 
 /// Runs a verification while showing its progress.

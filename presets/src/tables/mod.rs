@@ -99,8 +99,9 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
 }
 
 /// Reads and splits the rows of table files as sessions under rules 5 do.
-pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
-    let rows = driftless_tables::read(paths, schema).map_err(|error| DataError::Other(Box::new(error)))?;
+fn open_under_rules_5(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
+    let rows = driftless_tables::read(paths, schema, &Reading::RULES_5)
+        .map_err(|error| DataError::Other(Box::new(error)))?;
     let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
     let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
     let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
@@ -108,9 +109,8 @@ pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, 
     Ok(if schema.balanced { table.balanced() } else { table }.into())
 }
 
-/// Like [`open`], for any session.
-#[doc(hidden)]
-pub fn open_as(
+/// Reads and splits the rows of table files.
+pub fn open(
     paths: &[PathBuf],
     schema: &Schema,
     reading: &Reading,
@@ -118,7 +118,7 @@ pub fn open_as(
     repeats: Repeats,
 ) -> Result<Data, DataError> {
     if reading.dialect == Dialect::Rules5 {
-        return open(paths, schema, seed);
+        return open_under_rules_5(paths, schema, seed);
     }
     let split = driftless_tables::split(paths, schema, reading, seed, repeats);
     let driftless_tables::Split { rows, record_ends } =

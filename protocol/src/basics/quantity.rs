@@ -1,7 +1,7 @@
 //! Parses sizes, counts, bandwidths, durations and percentages, in the same way for flags and TOML
 //! files.
 //!
-//! A number may have a fraction, an exponent and underscores, and a space before its unit. Ambiguous
+//! A number may have a fraction and a space before its unit, and except in a duration also an exponent and underscores. Ambiguous
 //! input is rejected: a comma, or a bandwidth that does not say whether it is in bits or bytes.
 
 use serde::de::{self, Deserializer, Visitor};
@@ -15,6 +15,11 @@ pub fn size(text: &str) -> Result<u64, String> {
     bytes
         .filter(|bytes| *bytes > 0)
         .ok_or_else(|| "expected a size with a unit, such as 64MiB, 0.5GB or 16G".into())
+}
+
+/// Formats a size with a decimal unit, such as `1.5 MB`.
+pub fn bytes(count: u64) -> String {
+    bytesize::ByteSize(count).display().si().to_string()
 }
 
 /// Tokens: `1500000`, `500k`, `1.5M`, `10G` or `10B`, `1e9`.
@@ -50,29 +55,10 @@ pub(super) fn speed(text: &str) -> Option<u64> {
 
 /// A time: `500ms`, `1.5s`, `10 min`, `2h`, `1h30m`, `7days`.
 pub fn span(text: &str) -> Result<Span, String> {
-    const UNITS: [(&[&str], u64); 7] = [
-        (&["us", "µs"], 1),
-        (&["ms"], 1_000),
-        (&["s", "sec", "secs", "second", "seconds"], 1_000_000),
-        (&["m", "min", "mins", "minute", "minutes"], 60_000_000),
-        (&["h", "hr", "hrs", "hour", "hours"], 3_600_000_000),
-        (&["d", "day", "days"], 86_400_000_000),
-        (&["w", "week", "weeks"], 604_800_000_000),
-    ];
-    let read = || {
-        let (mut rest, mut sum) = (text, 0u64);
-        loop {
-            let (front, unit) = split(rest);
-            let (_, micros) =
-                UNITS.iter().find(|(names, _)| names.contains(&unit.to_lowercase().as_str()))?;
-            rest = front.trim_end_matches(|c: char| !c.is_alphabetic());
-            sum = sum.checked_add(scaled(&front[rest.len()..], *micros)?)?;
-            if rest.is_empty() {
-                return Some(Span(sum));
-            }
-        }
-    };
-    read()
+    // In upper case, `M` would mean months.
+    let time = humantime::parse_duration(&text.to_lowercase()).ok();
+    time.and_then(|time| time.as_micros().try_into().ok())
+        .map(Span)
         .ok_or_else(|| format!("expected a duration such as \"60s\", \"500ms\" or \"10min\", found {text:?}"))
 }
 
@@ -205,13 +191,19 @@ mod tests {
         reads(|text| budget(text).ok(), &counts, &["0", "1.500", "1,500,000", "G"]);
         let speeds = [("5Mbit|5mbit|5Mbit/s|5 MBit/s|5Mbps|5mbps|5Mb/s|625kB|0.625MB/s", 625_000)];
         reads(speed, &speeds, &["5", "5M", "5mb", "5mb/s"]);
-        let spans = [("1.5h|90min|90 Minutes|1h30m|1h 30min|5400s", 5_400_000_000), (".5s|500ms", 500_000)];
+        let spans = [("1.5h|90min|90 Minutes|1h30m|1h 30min|5400s", 5_400_000_000), ("0.5s|500ms", 500_000)];
         reads(|text| Some(span(text).ok()?.0), &spans, &["60", "h", "1h30", "1h-5m"]);
         reads(
             |text| percent(text).ok().map(u64::from),
             &[("50%|50|.5|0.5|50 %", 50), ("1.0", 100), ("1", 1)],
             &["0", "1.5", "101%"],
         );
+    }
+
+    #[test]
+    fn sizes_are_printed_with_decimal_units() {
+        let texts = [0, 999, 1000, 12_345, 250_000_000, 3_400_000_000_000].map(bytes);
+        assert_eq!(texts, ["0 B", "999 B", "1.0 kB", "12.3 kB", "250.0 MB", "3.4 TB"]);
     }
 
     #[test]

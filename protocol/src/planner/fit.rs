@@ -5,6 +5,7 @@ use std::fmt;
 
 use super::{Circumstances, Line, Memory, Peers, Plan, Role, pace, plan};
 use crate::agreed::manifest::{Manifest, Preset};
+use crate::basics::quantity;
 use crate::method::MethodName;
 use crate::model::Model;
 
@@ -65,21 +66,23 @@ impl fmt::Display for Misfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Misfit::Memory { needed, limit } => {
-                let sum: Vec<String> =
-                    needed.items().map(|(what, bytes)| format!("{} {}", size(*bytes), label(what))).collect();
-                let (total, limit) = (size(needed.total()), size(*limit));
+                let sum: Vec<String> = needed
+                    .items()
+                    .map(|(what, bytes)| format!("{} {}", quantity::bytes(*bytes), label(what)))
+                    .collect();
+                let (total, limit) = (quantity::bytes(needed.total()), quantity::bytes(*limit));
                 write!(f, "memory: {} = {total}, but only {limit} is available", sum.join(" + "))
             }
             Misfit::Disk { role, needed, limit } => {
-                let (needed, limit) = (size(*needed), size(*limit));
+                let (needed, limit) = (quantity::bytes(*needed), quantity::bytes(*limit));
                 write!(f, "disk: a {} needs {needed}, but only {limit} is available", role.as_str())
             }
             Misfit::Line { role, rate, slowest } => write!(
                 f,
                 "bandwidth: a {} has {}/s, but the session requires at least {}/s (`slowest_link`)",
                 role.as_str(),
-                size(*rate),
-                size(*slowest)
+                quantity::bytes(*rate),
+                quantity::bytes(*slowest)
             ),
             Misfit::Slot { bytes, drawn: selected, blob, slowest, longest } => write!(
                 f,
@@ -87,10 +90,10 @@ impl fmt::Display for Misfit {
                  the session's minimum bandwidth of {}/s (`slowest_link`), but a round times out after \
                  {longest} s (`deadline.maximum`)",
                 selected.saturating_sub(1),
-                size(*blob),
-                size(*bytes),
+                quantity::bytes(*blob),
+                quantity::bytes(*bytes),
                 bytes / slowest.max(&1),
-                size(*slowest)
+                quantity::bytes(*slowest)
             ),
         }
     }
@@ -219,14 +222,4 @@ fn most(high: u32, holds: impl Fn(u32) -> bool) -> Option<u32> {
         if holds(middle) { low = middle } else { high = middle - 1 }
     }
     (low > 0).then_some(low)
-}
-
-/// Formats a size with a decimal unit.
-pub(super) fn size(bytes: u64) -> String {
-    const UNITS: [(&str, f64); 4] = [("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)];
-    let value = bytes as f64;
-    match UNITS.iter().find(|(_, unit)| value >= *unit) {
-        Some((name, unit)) => format!("{:.1} {name}", value / unit),
-        None => format!("{bytes} B"),
-    }
 }

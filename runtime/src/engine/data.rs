@@ -10,37 +10,25 @@ use driftless_tables::preparation::load_tokenizer;
 use super::table::TableReader;
 use crate::store::SessionFolder;
 
-/// Opens the dataset that a session trains on. Tokenized text is cached in `cache`.
-pub fn data_for(
-    charter: &Charter,
-    files: &[PathBuf],
-    tokenizer: Option<&Path>,
-    cache: &Path,
-) -> Result<Data, DataError> {
-    let shape = shape_of(&charter.manifest.model);
-    let seed = charter.manifest.seed;
-    if let Some(reader) = TableReader::shared(&charter.manifest) {
-        return reader.open(files);
-    }
-    match (tokenizer, shape.text()) {
-        (Some(path), Some(text)) => {
-            let is_pretrained = charter.manifest.origin.companions().is_some();
-            let tokenizer = load_tokenizer(path, is_pretrained, |text| tracing::info!("{text}"))?;
-            Ok(Corpus::tokenised(files, &tokenizer, cache, text.context, seed)?.into())
-        }
-        _ => Data::open(files, &shape, seed),
-    }
-}
-
-/// Like [`data_for`], with the settings and the token cache of a session's folder.
+/// Opens the dataset that a session trains on, with the settings and the token cache of its folder.
 pub fn data_in(
     folder: &SessionFolder,
     charter: &Charter,
     files: &[PathBuf],
     tokenizer: Option<&Path>,
 ) -> Result<Data, DataError> {
-    match TableReader::of(&charter.manifest, folder)? {
-        Some(reader) => reader.open(files),
-        None => data_for(charter, files, tokenizer, &folder.path().join("tokens")),
+    let shape = shape_of(&charter.manifest.model);
+    let seed = charter.manifest.seed;
+    if let Some(reader) = TableReader::of(&charter.manifest, folder)? {
+        return reader.open(files);
+    }
+    match (tokenizer, shape.text()) {
+        (Some(path), Some(text)) => {
+            let is_pretrained = charter.manifest.origin.companions().is_some();
+            let tokenizer = load_tokenizer(path, is_pretrained, |text| tracing::info!("{text}"))?;
+            Ok(Corpus::tokenised(files, &tokenizer, &folder.path().join("tokens"), text.context, seed)?
+                .into())
+        }
+        _ => Data::open(files, &shape, seed),
     }
 }

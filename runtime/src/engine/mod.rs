@@ -14,7 +14,6 @@ pub mod predictor;
 pub mod preparation;
 pub mod quality;
 pub mod quality_page;
-mod released;
 pub mod table;
 pub mod tensor_table;
 pub mod thread;
@@ -43,7 +42,6 @@ use budget::{Budget, Claim};
 use device::Compute;
 use worker::other;
 
-pub use data::data_for;
 pub use driftless_presets::parameters;
 pub use driftless_shapes::shape_of;
 pub use driftless_shapes::trained_shape_of;
@@ -124,15 +122,10 @@ pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
     // Count only resident memory. Transient buffers can be swapped out or may not overlap; `new` warns about
     // those.
     let needed = planner::memory(manifest, 1, 1).held();
-    match total_memory() {
+    match memory::total() {
         Some(total) if needed > total => Err(EngineSetupError::Memory { needed, total }),
         _ => Ok(()),
     }
-}
-
-/// The memory available to this process in bytes, if the system reports it.
-pub fn total_memory() -> Option<u64> {
-    memory::total()
 }
 
 /// Maps the frozen base of a model with LoRA adapters.
@@ -149,14 +142,9 @@ pub fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
 }
 
 impl TrainerEngine {
-    /// An engine for a session's model and hyperparameters.
-    pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
-        TrainerEngine::with_base(charter, data, compute, None, true)
-    }
-
-    /// The same with the file of a frozen base model, which a GPU then holds in the file's precision. Unless this peer `trains`, the
+    /// An engine for a session's model and hyperparameters. A GPU holds a frozen `base` model in its file's precision. Unless this peer `trains`, the
     /// engine only evaluates, and takes a GPU only on request.
-    pub(crate) fn with_base(
+    pub(crate) fn new(
         charter: &Charter,
         data: Data,
         compute: &Compute,
@@ -205,15 +193,6 @@ impl TrainerEngine {
             base,
             files: None,
         })
-    }
-
-    /// Opens the frozen base model for LoRA.
-    pub fn set_base(&mut self, path: &Path) -> Result<(), EngineSetupError> {
-        if let Some(base) = map_base(Some(path), self.trainer.engine().shape())? {
-            self.trainer.engine_mut().map_base(base);
-            self.base = Some(path.to_owned());
-        }
-        Ok(())
     }
 
     /// From now on large checkpoints go to files.
@@ -404,7 +383,7 @@ mod tests {
             let text = driftless_compute::Example::of(&shape).unwrap().bytes;
             let data = driftless_compute::Data::embedded(text, &shape, [0; 32]).unwrap();
             let compute = Compute { device: device.parse().unwrap(), ..Compute::cpu(1) };
-            let mut engine = TrainerEngine::new(&charter, data, &compute).unwrap();
+            let mut engine = TrainerEngine::new(&charter, data, &compute, None, true).unwrap();
             engine
                 .write(all.clone(), &all.clone().map(|at| (at % 7) as f32 / 100.0).collect::<Vec<_>>())
                 .unwrap();
@@ -444,7 +423,7 @@ mod tests {
         assert!(matches!(refused, Err(EngineSetupError::Shape(_))), "{refused:?}");
         // Possible, and 25 TB.
         let refused = check(shape(60, 1 << 15));
-        let possible = total_memory().is_none_or(|total| total > 20_000_000_000_000);
+        let possible = memory::total().is_none_or(|total| total > 20_000_000_000_000);
         let memory = matches!(refused, Err(EngineSetupError::Memory { .. } | EngineSetupError::Shape(_)));
         assert!(possible || memory, "{refused:?}");
         check(shape(4, 128)).unwrap();

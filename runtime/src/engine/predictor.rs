@@ -14,16 +14,10 @@ pub struct Predictor {
 }
 
 impl Predictor {
-    /// Wraps an engine that holds the parameters.
-    pub fn new(engine: CpuEngine, schema: &Schema) -> Predictor {
-        Predictor { engine, schema: schema.clone(), class_shares: None }
-    }
-
-    /// With the classes' frequencies, it chooses the class whose probability is highest relative to its frequency. That maximizes
-    /// the balanced accuracy.
-    #[doc(hidden)]
-    pub fn deciding_by(self, class_shares: Option<Vec<f32>>) -> Predictor {
-        Predictor { class_shares, ..self }
+    /// Wraps an engine that holds the parameters. With the classes' frequencies, it chooses the class whose probability is
+    /// highest relative to its frequency. That maximizes the balanced accuracy.
+    pub fn new(engine: CpuEngine, schema: &Schema, class_shares: Option<Vec<f32>>) -> Predictor {
+        Predictor { engine, schema: schema.clone(), class_shares }
     }
 
     /// The predicted class of a row with these probabilities.
@@ -56,22 +50,11 @@ impl Predictor {
         Ok(given)
     }
 
-    /// The same as [`Predictor::predict`].
-    pub fn tell(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
-        self.predict(features)
-    }
-
-    /// Computes metrics on rows whose labels are in the engine's encoding.
-    pub fn judge(&mut self, features: &[f32], labels: &[u32]) -> Result<Quality, EngineError> {
-        let predicted = self.predict(features)?;
-        Ok(self.quality(&predicted, labels))
-    }
-
     /// Computes metrics from predictions and labels.
     pub fn quality(&self, predicted: &[f32], labels: &[u32]) -> Quality {
         match &self.schema.label.holds {
             Target::Classes(names) => {
-                Quality::Classes(Classes::decided(names, predicted, labels, |row| self.class(row)))
+                Quality::Classes(Classes::of(names, predicted, labels, |row| self.class(row)))
             }
             Target::Value(scale) => {
                 let truth: Vec<f32> = labels.iter().map(|bits| scale.undo(f32::from_bits(*bits))).collect();

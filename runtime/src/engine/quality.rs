@@ -56,12 +56,8 @@ pub struct Values {
 
 impl Classes {
     /// Computes the metrics from probabilities of shape (rows, classes) and the true labels.
-    pub fn of(names: &[String], probabilities: &[f32], labels: &[u32]) -> Classes {
-        Classes::decided(names, probabilities, labels, likeliest)
-    }
-
-    /// The same, if `decide` chooses a row's class.
-    pub(crate) fn decided(
+    /// `decide` chooses a row's class.
+    pub(crate) fn of(
         names: &[String],
         probabilities: &[f32],
         labels: &[u32],
@@ -181,7 +177,7 @@ mod tests {
     fn classes_are_judged_as_by_scikit_learn() {
         let yes = [0.1_f32, 0.4, 0.35, 0.8, 0.9, 0.35];
         let probabilities: Vec<f32> = yes.iter().flat_map(|yes| [1.0 - yes, *yes]).collect();
-        let found = Classes::of(&["no".into(), "yes".into()], &probabilities, &[0, 0, 1, 1, 1, 0]);
+        let found = Classes::of(&["no".into(), "yes".into()], &probabilities, &[0, 0, 1, 1, 1, 0], likeliest);
         let near = |a: f64, b: f64| (a - b).abs() < 1e-6;
         assert!(near(found.accuracy, 0.833_333_3) && near(found.balanced_accuracy, 0.833_333_3), "{found:?}");
         assert!(near(found.auc.unwrap(), 0.833_333_3), "{found:?}");

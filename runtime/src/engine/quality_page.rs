@@ -26,13 +26,8 @@ pub struct Judged<'a> {
     pub quality: &'a Quality,
 }
 
-/// Renders the page.
-pub fn page(judged: &Judged<'_>) -> String {
-    page_with(judged, &[])
-}
-
-/// Renders it with further lines below the metrics.
-pub fn page_with(judged: &Judged<'_>, more: &[String]) -> String {
+/// Renders the page, with further lines below the metrics.
+pub fn page(judged: &Judged<'_>, more: &[String]) -> String {
     let Judged { name, about, schema, told: predictions, labels, quality } = judged;
     let mut page = Page::new(format!("{name}: predicting {}", schema.label.name));
     page.paragraph(about).preformatted([&quality.lines(), more].concat().join("\n"));
@@ -180,7 +175,8 @@ mod tests {
     fn names_are_escaped_and_every_kind_of_label_has_its_plot() {
         let names = vec!["<no>".to_owned(), "yes & no".to_owned()];
         let (predictions, labels) = ([0.9, 0.1, 0.2, 0.8, 0.4, 0.6], [0, 1, 0]);
-        let quality = Quality::Classes(Classes::of(&names, &predictions, &labels));
+        let quality =
+            Quality::Classes(Classes::of(&names, &predictions, &labels, crate::engine::quality::likeliest));
         let classes = schema(Target::Classes(names));
         let judged = Judged {
             name: "ward",
@@ -190,7 +186,7 @@ mod tests {
             labels: &labels,
             quality: &quality,
         };
-        let text = page(&judged);
+        let text = page(&judged, &[]);
         assert!(
             text.contains("&lt;b&gt;risk") && text.contains("<th>&lt;no&gt;</th>") && text.contains("<svg")
         );
@@ -201,6 +197,6 @@ mod tests {
         let quality = Quality::Values(crate::engine::quality::Values::of(&[1.1, 2.2, 2.9], &[1.0, 2.0, 3.0]));
         let judged =
             Judged { schema: &values, told: &[1.1, 2.2, 2.9], labels: &labels, quality: &quality, ..judged };
-        assert!(page(&judged).contains("<circle"));
+        assert!(page(&judged, &[]).contains("<circle"));
     }
 }

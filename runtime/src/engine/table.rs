@@ -107,7 +107,7 @@ impl TableReader {
     /// The training and validation rows.
     pub fn open(&self, files: &[PathBuf]) -> Result<Data, DataError> {
         let repeats = if self.record_delta.is_some() { Repeats::Apart } else { Repeats::Together };
-        driftless_presets::tables::open_as(files, &self.schema, &self.reading, self.seed, repeats)
+        driftless_presets::tables::open(files, &self.schema, &self.reading, self.seed, repeats)
     }
 
     /// The bytes of memory that [`open`](Self::open) takes for so many rows. They are held twice while they are split.

@@ -12,7 +12,6 @@ use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Rem
 use driftless_protocol::session::event::Input;
 use tokio::sync::mpsc;
 
-use crate::engine::TrainerEngine;
 use crate::engine::throttle::Burst;
 use crate::privacy::{Gate, Site};
 
@@ -43,54 +42,30 @@ pub struct ComputeWorker {
 }
 
 impl ComputeWorker {
-    /// Starts the thread; answers go to `answers` as inputs of the session.
-    pub fn start(
-        engine: TrainerEngine,
-        charter: &Charter,
-        answers: mpsc::Sender<Input>,
-    ) -> Result<ComputeWorker, LayoutError> {
-        // The caller could not receive the result of a remainder.
-        Ok(ComputeWorker::spawn(Gate::new(engine, charter, Arc::default())?, Steps::Here, answers, None))
-    }
-
-    /// Starts the thread for any engine, behind the privacy gate of `site`. The session also needs the inputs from
+    /// Starts the thread for any engine, behind the privacy gate of `site`. The session needs the inputs from `answers` and from
     /// [`ComputeWorker::finished`].
-    pub(crate) fn start_for(
+    pub(crate) fn start(
         site: Arc<Site>,
         engine: impl Engine + Send + 'static,
         steps: Steps,
         charter: &Charter,
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
+        let gate = Gate::new(engine, charter, site)?;
         // Each fragment and a checkpoint may have a remainder.
-        Ok(ComputeWorker::spawn(
-            Gate::new(engine, charter, site)?,
-            steps,
-            answers,
-            Some(charter.lengths.len() + 1),
-        ))
-    }
-
-    fn spawn(
-        gate: Gate<impl Engine + Send + 'static>,
-        steps: Steps,
-        answers: mpsc::Sender<Input>,
-        remainders: Option<usize>,
-    ) -> ComputeWorker {
         let ((jobs, receiver), (results, finished)) =
-            (sync_channel(1), mpsc::channel(remainders.unwrap_or(1)));
-        let results = remainders.map(|_| results);
+            (sync_channel(1), mpsc::channel(charter.lengths.len() + 1));
         let thread = std::thread::Builder::new()
             .name("compute".into())
             .spawn(move || {
                 if steps == Steps::Here {
                     driftless_compute::give_way();
                 }
-                std::thread::scope(|scope| work(gate, &receiver, &answers, results.as_ref(), scope))
+                std::thread::scope(|scope| work(gate, &receiver, &answers, &results, scope))
             })
             .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
             .ok();
-        ComputeWorker { jobs: Some(jobs), thread, finished }
+        Ok(ComputeWorker { jobs: Some(jobs), thread, finished })
     }
 
     /// Waits for the result of a command's remainder.
@@ -119,19 +94,15 @@ fn work<'scope>(
     mut gate: Gate<impl Engine>,
     jobs: &Receiver<Work>,
     answers: &mpsc::Sender<Input>,
-    results: Option<&'scope mpsc::Sender<Input>>,
+    results: &'scope mpsc::Sender<Input>,
     scope: &'scope Scope<'scope, '_>,
 ) {
     // A burst includes the wait for its command, in which the rest of the process works.
     let mut burst = Burst::begin();
     while let Ok(work) = jobs.recv() {
         let begun = Instant::now();
-        let is_wanted = || !answers.is_closed();
-        let (done, remainder) = match results {
-            Some(_) => gate.start(work, is_wanted),
-            None => (gate.execute(work, is_wanted), None),
-        };
-        if let Some((remainder, results)) = remainder.zip(results) {
+        let (done, remainder) = gate.start(work, || !answers.is_closed());
+        if let Some(remainder) = remainder {
             finish_beside(remainder, results, scope);
         }
         let steps = match &done {

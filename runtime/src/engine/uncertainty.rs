@@ -203,7 +203,7 @@ mod tests {
         let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::None };
         let engine =
             CpuEngine::new(crate::engine::shape_of(&Model::named("linear:1-2").unwrap()), options).unwrap();
-        let predictor = Predictor::new(engine, &schema);
+        let predictor = Predictor::new(engine, &schema, None);
         // Half of the rows have a risk of 10% and the others of 40%.
         let labels: Vec<u32> = (0..40_000).map(|row| u32::from(row / 2 % 10 < [1, 4][row % 2])).collect();
         let predicted = [0.8, 0.2, 0.2, 0.8].repeat(20_000);

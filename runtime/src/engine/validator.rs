@@ -37,26 +37,22 @@ pub struct Measured {
 }
 
 impl Validator {
-    /// Copies at most `most` of the table's validation rows.
+    /// Copies at most `most` of the table's validation rows. See [`Predictor::new`] for `class_shares`.
     pub(crate) fn new(
         model: &Model,
         schema: &Schema,
         table: &Table,
         most: usize,
+        class_shares: Option<Vec<f32>>,
     ) -> Result<Validator, EngineError> {
         let options = EngineOptions { threads: 1, batch: ROWS, optimizer: Optimizer::None };
-        let predictor = Predictor::new(CpuEngine::new(shape_of(model), options)?, schema);
+        let predictor = Predictor::new(CpuEngine::new(shape_of(model), options)?, schema, class_shares);
         let first = table.training_rows() as usize;
         let (features, labels) = match table.rows(first..first + most.min(table.validation_rows() as usize)) {
             Batch::Rows { features, labels } => (features.to_vec(), labels.to_vec()),
             Batch::Tokens(_) => Default::default(),
         };
         Ok(Validator { predictor, features, labels })
-    }
-
-    /// See [`Predictor::deciding_by`].
-    pub(crate) fn deciding_by(self, class_shares: Option<Vec<f32>>) -> Validator {
-        Validator { predictor: self.predictor.deciding_by(class_shares), ..self }
     }
 
     /// Measures parameters that are in the engine's order.
@@ -97,8 +93,8 @@ pub fn train_alone(
     let mut values =
         parameters::from_state(&charter, &charter.genesis_state()).map_err(|error| invalid(&error))?;
     let (mut sample, mut all) = (
-        Validator::new(&model, schema, &table, SAMPLE)?,
-        Validator::new(&model, schema, &table, usize::MAX)?.deciding_by(class_shares),
+        Validator::new(&model, schema, &table, SAMPLE, None)?,
+        Validator::new(&model, schema, &table, usize::MAX, class_shares)?,
     );
     let batch = u64::from(training.batch);
     let steps =

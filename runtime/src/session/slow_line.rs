@@ -15,9 +15,6 @@ pub struct SlowLine {
     slowest: Rate,
 }
 
-/// A more descriptive name for [`SlowLine`].
-pub type SlowLink = SlowLine;
-
 impl SlowLine {
     /// The lower of the two limits, if it is too low.
     pub fn of(manifest: &Manifest, caps: Caps) -> Option<SlowLine> {

@@ -21,9 +21,6 @@ pub struct Figures {
     pub accuracy: Option<f64>,
 }
 
-/// A more descriptive name for [`Figures`].
-pub type ValidationMetrics = Figures;
-
 impl Figures {
     /// A score for comparing sites; higher is better.
     fn good(&self) -> f64 {

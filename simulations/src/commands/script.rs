@@ -54,7 +54,8 @@ fn span(text: &str) -> Result<Span, String> {
 
 /// A time as a scenario has it, with a unit.
 fn time(text: &str) -> Result<String, String> {
-    span(text).map(|_| if text.ends_with(char::is_alphabetic) { text.into() } else { format!("{text}s") })
+    let seconds = span(text)?.0 as f64 / 1e6;
+    Ok(if text.ends_with(char::is_alphabetic) { text.into() } else { format!("{seconds}s") })
 }
 
 /// Runs the script as every peer, and prints the result.

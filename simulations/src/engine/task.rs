@@ -9,6 +9,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Schema;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
+use driftless_tables::{Reading, Repeats};
 use tempfile::TempDir;
 
 use super::shared_data::SharedData;
@@ -66,7 +67,9 @@ impl Task {
         match &self.source {
             Source::Embedded(bytes) => Data::embedded(bytes, shape, seed),
             Source::Files(files) => Data::open(files, shape, seed),
-            Source::Table { files, schema } => tables::open(files, schema, seed),
+            Source::Table { files, schema } => {
+                tables::open(files, schema, &Reading::RULES_5, seed, Repeats::Together)
+            }
             Source::Tokenized { files, tokenizer, joins } => {
                 let tokenizer = Tokenizer::load(tokenizer)?;
                 let tokenizer = if *joins { tokenizer.joining() } else { tokenizer };

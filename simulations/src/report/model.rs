@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
 use driftless_compute::{Shape, Tokenizer};
 use driftless_presets::{export, parameters};
-use driftless_tables::{Dialect, Reading, onnx_as};
+use driftless_tables::{Dialect, Reading, onnx};
 use serde_json::json;
 
 use crate::engine::task::Source;
@@ -85,7 +85,7 @@ fn export_tabular(
     if let Some(schema) = schema {
         let reading = Reading { dialect: Dialect::Rules5, ..Reading::default() };
         let layers = export::layers(shape, parameters);
-        fs::write(into.join(ONNX), onnx_as(schema, &reading, &layers, None, &[("digest", digest)]))?;
+        fs::write(into.join(ONNX), onnx(schema, &reading, &layers, None, &[("digest", digest)]))?;
     }
     Ok(())
 }

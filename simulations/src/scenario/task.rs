@@ -18,9 +18,7 @@ use driftless_protocol::agreed::manifest::{
 };
 use driftless_protocol::model::Model;
 use driftless_tables::texts::{self, Forms};
-use driftless_tables::{
-    Choices, Described, Dialect, Reading, TableError, Wishes, column_values, describe_as, quantiles,
-};
+use driftless_tables::{Described, Reading, SchemaOptions, TableError, column_values, describe, quantiles};
 
 use super::split::Split;
 use super::{Scenario, ScenarioError, wrong};
@@ -114,12 +112,11 @@ impl Scenario {
         let wanted = Wanted::named(self.model.as_deref().unwrap_or("mlp"));
         let wanted = wanted.transpose().map_err(of("model"))?.unwrap_or(Wanted::Linear);
         let (label, outputs, scaling) = (self.label.clone(), wanted.outputs(), wanted.scaling());
-        let options = Wishes { label, outputs, scaling, ..Wishes::default() };
-        let choices =
-            Choices { ignored: self.split_column(&files)?.into_iter().collect(), ..Choices::default() };
-        let reading = Reading { dialect: Dialect::Rules5, ..Reading::default() };
+        let ignored = self.split_column(&files)?.into_iter().collect();
+        let options = SchemaOptions { label, outputs, scaling, ignored, ..SchemaOptions::default() };
+        let reading = Reading::RULES_5;
         let (Described { mut schema, rows, .. }, _) =
-            describe_as(&files, &options, &choices, &reading).map_err(of("data"))?;
+            describe(&files, &options, &reading).map_err(of("data"))?;
         if let Some(choice) = self.method_choice()?
             && self.table_request(self.overrides(choice.name())?).takes_bins(&wanted)
         {
@@ -162,7 +159,7 @@ impl Scenario {
 
 /// Gives the numeric columns of a table with so many `rows` bins at their quantiles.
 fn add_bins(schema: &mut Schema, files: &[PathBuf], rows: u64) -> Result<(), TableError> {
-    let values = column_values(files, schema, &Reading { dialect: Dialect::Rules5, ..Reading::default() })?;
+    let values = column_values(files, schema, &Reading::RULES_5)?;
     let numeric =
         schema.columns.iter().zip(values).filter_map(|(column, values)| {
             Some((column.name.clone(), quantiles(values, column.holds.scale()?)))
@@ -209,7 +206,7 @@ fn source(
     let chat =
         |_: &_| Err("the simulator does not read conversations; write each as {\"text\": \"...\"}".into());
     let forms = Forms { between, chats: CHATS, chat: &chat };
-    let files = files.iter().map(|file| texts::plain(file, &forms, scratch));
+    let files = files.iter().map(|file| texts::plain(file, &[], &forms, scratch, &mut Default::default()));
     let files = files.collect::<Result<_, _>>().map_err(of("data"))?;
     Ok(match tokenizer {
         Some(tokenizer) => Source::Tokenized { files, tokenizer, joins },

@@ -71,7 +71,7 @@ impl Table<'_> {
 
     /// A model that is given with all its sizes expects every column of numbers as an input.
     fn keeps_all_numbers(&self) -> bool {
-        self.options.outputs.is_some() && !self.choices.is_summary
+        self.options.outputs.is_some() && !self.options.is_summary
     }
 
     fn numbers(&self, at: usize) -> Verdict {
@@ -168,7 +168,7 @@ impl Table<'_> {
             "its name says that it identifies people"
         } else if names::is_identifier(name) && (distinct > KINDS || (distinct > 2 && !codes.repeat())) {
             "its name says that it is an identifier"
-        } else if self.choices.private && distinct >= 8 && 10 * personal_values() >= 9 * distinct {
+        } else if self.options.private && distinct >= 8 && 10 * personal_values() >= 9 * distinct {
             "its values look like people's names"
         } else {
             return None;
@@ -191,12 +191,12 @@ impl Table<'_> {
 
     fn categories(&self, at: usize, codes: &Codes) -> Verdict {
         let is_named = self.roles.categorical.contains(&at);
-        let may_be_left_out = !is_named && (self.choices.private || !self.keeps_all_numbers());
+        let may_be_left_out = !is_named && (self.options.private || !self.keeps_all_numbers());
         if let Some(verdict) = self.identifier(at, codes, "--categorical").filter(|_| may_be_left_out) {
             return verdict;
         }
         let are_few = codes.distinct() <= FEW && (is_named || 2 * codes.distinct() as u64 <= codes.rows);
-        let (fewest, is_listed): (u64, fn(&Code) -> bool) = match self.choices.private {
+        let (fewest, is_listed): (u64, fn(&Code) -> bool) = match self.options.private {
             true => (MIN_RECORDS as u64, |code| !code.is_rare()),
             false if are_few => (1, |_| true),
             false => (FREQUENT, |code| code.rows >= FREQUENT),
@@ -215,14 +215,14 @@ impl Table<'_> {
         names.extend((covered < codes.rows).then(|| Schema::OTHER.to_owned()));
         match names.len() {
             0 => Verdict::leave_out(self.sheet.why_empty()),
-            1 if covered > 0 && self.choices.is_summary => Verdict::keep(Kind::Category(names)),
+            1 if covered > 0 && self.options.is_summary => Verdict::keep(Kind::Category(names)),
             1 if covered > 0 => Verdict::leave_out("it is the same in all rows"),
             many if many > 1 && (is_named || 10 * covered >= codes.rows) => {
                 Verdict::keep(Kind::Category(names))
             }
             _ => {
                 let unit = self.unit();
-                let why = if self.choices.private {
+                let why = if self.options.private {
                     " and could identify people; --schema can list them"
                 } else {
                     ""

@@ -102,7 +102,7 @@ impl Table<'_> {
         }
         let file = |reason: String| TableError::file(self.sheet.path(), reason);
         let classes = self.classes(column).filter(|_| self.options.outputs != Some(1));
-        if let Some(class) = &self.choices.one_vs_rest {
+        if let Some(class) = &self.options.one_vs_rest {
             let classes = classes.unwrap_or_default();
             let found = Categories::new(&classes).find(&Cell::Text(class), Mark::PLAIN);
             let unknown = || {
@@ -140,7 +140,7 @@ impl Table<'_> {
         }
         let Some(outputs) = self.options.outputs else {
             return match classes.len() {
-                0 | 1 if !self.choices.is_summary => Err(file(format!(
+                0 | 1 if !self.options.is_summary => Err(file(format!(
                     "the label {name} is the same in all rows, so there is nothing to learn"
                 ))),
                 _ => Ok(Target::Classes(classes)),

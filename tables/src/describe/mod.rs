@@ -31,9 +31,9 @@ pub enum Scaling {
     Alike,
 }
 
-/// The options of schema inference.
-#[derive(Clone, Debug, Default)]
-pub struct Wishes {
+/// The options of schema inference. Columns are given by name.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SchemaOptions {
     /// The label column.
     pub label: Option<String>,
     /// Further classes that occur only at other sites.
@@ -46,6 +46,22 @@ pub struct Wishes {
     pub scaling: Scaling,
     /// Whether to balance the classes by oversampling.
     pub balanced: bool,
+    /// Columns to leave out.
+    pub ignored: Vec<String>,
+    /// Columns of categories.
+    pub categorical: Vec<String>,
+    /// Columns of numbers, even if they look like identifiers or codes.
+    pub numeric: Vec<String>,
+    /// The column whose rows stay together in the split.
+    pub group: Option<String>,
+    /// The only class to list. All others become one.
+    pub one_vs_rest: Option<String>,
+    /// Whether the schema must not list rare values.
+    pub private: bool,
+    /// Whether a table that marks missing values with `?` has them filled, instead of refused.
+    pub fills_question_marks: bool,
+    /// Whether this is one of several sites, so that what is constant here is described too. The result is then no valid schema.
+    pub is_summary: bool,
 }
 
 /// The result of schema inference.
@@ -68,69 +84,35 @@ pub struct LeftOut {
     pub reason: String,
 }
 
-/// Further options of schema inference. Columns are given by name.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Choices {
-    /// Columns to leave out.
-    pub ignored: Vec<String>,
-    /// Columns of categories.
-    pub categorical: Vec<String>,
-    /// Columns of numbers, even if they look like identifiers or codes.
-    pub numeric: Vec<String>,
-    /// The column whose rows stay together in the split.
-    pub group: Option<String>,
-    /// The only class to list. All others become one.
-    pub one_vs_rest: Option<String>,
-    /// Whether the schema must not list rare values.
-    pub private: bool,
-    /// Whether a table that marks missing values with `?` has them filled, instead of refused.
-    pub fills_question_marks: bool,
-    /// Whether this is one of several sites, so that what is constant here is described too. The result is then no valid schema.
-    pub is_summary: bool,
-}
-
-/// Infers the schema of some files, which form one table, for [`crate::read`].
+/// Infers the schema of some files, which form one table, for [`crate::read`]. It also returns advice for the user.
 ///
 /// # Errors
 /// Fails if a file cannot be read or a column is ambiguous. The error names the file, and the line where there is one.
-pub fn describe(paths: &[PathBuf], options: &Wishes) -> Result<Described, TableError> {
-    Ok(describe_as(paths, options, &Choices::default(), &Reading::RULES_5)?.0)
-}
-
-/// Like [`describe`], for any session. It also returns advice for the user.
-///
-/// # Errors
-/// As [`describe`].
-#[doc(hidden)]
-pub fn describe_as(
+pub fn describe(
     paths: &[PathBuf],
-    options: &Wishes,
-    choices: &Choices,
+    options: &SchemaOptions,
     reading: &Reading,
 ) -> Result<(Described, Vec<String>), TableError> {
-    let sheets: Vec<Sheet> =
-        paths.iter().map(|path| Sheet::open_as(path, reading)).collect::<Result<_, _>>()?;
+    let sheets: Vec<Sheet> = paths.iter().map(|path| Sheet::open(path, reading)).collect::<Result<_, _>>()?;
     let first = sheets.first().ok_or(TableError::NoFiles)?;
-    let roles = Roles::find(first, options, choices)?;
+    let roles = Roles::find(first, options)?;
     let (rows, columns) = survey(&sheets, &roles.unsurveyed())?;
-    let fills = choices.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
-    let options = &Wishes { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
-    let moments = match choices.private {
+    let fills = options.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
+    let options = &SchemaOptions { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
+    let moments = match options.private {
         true => rare::disclosed_moments(&sheets, &columns, roles.group)?,
         false => columns
             .iter()
             .map(|column| if column.numbers.count > 0 { column.numbers } else { column.dates })
             .collect(),
     };
-    let table =
-        Table { sheet: first, rows, columns: &columns, moments: &moments, options, choices, roles: &roles };
+    let table = Table { sheet: first, rows, columns: &columns, moments: &moments, options, roles: &roles };
     let at = table.label()?;
     let mut label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
     let (mut described, mut left_out, mut advice) = (Vec::new(), Vec::new(), Vec::new());
     advice.extend(table.hide_rare_classes(&sheets, at, &mut label.holds)?);
     advice.extend(names::survival_warning(first.names(), at));
-    let is_sparse = |at: usize| choices.private && moments[at].count == 0;
+    let is_sparse = |at: usize| options.private && moments[at].count == 0;
     let too_few = format!(
         "it has values in fewer than {MIN_RECORDS} {}, which its mean would disclose; --schema can describe it",
         table.unit()
@@ -145,7 +127,7 @@ pub fn describe_as(
         let name = first.names()[position].clone();
         advice.extend(more);
         // What one site ignores must be absent from its summary, so that no other site's description brings it back.
-        if choices.is_summary && roles.ignored.contains(&position) {
+        if options.is_summary && roles.ignored.contains(&position) {
             continue;
         }
         match holds.and_then(|holds| {
@@ -174,7 +156,7 @@ pub fn describe_as(
         scale_alike(&mut described);
     }
     let schema = Schema { label, gaps: options.gaps, columns: described, balanced: options.balanced };
-    if !choices.is_summary {
+    if !options.is_summary {
         schema.check()?;
     }
     Ok((Described { schema, rows, left_out }, advice))
@@ -190,7 +172,7 @@ struct Roles {
 }
 
 impl Roles {
-    fn find(sheet: &Sheet, options: &Wishes, choices: &Choices) -> Result<Roles, TableError> {
+    fn find(sheet: &Sheet, options: &SchemaOptions) -> Result<Roles, TableError> {
         // A name that is not a column may be several, separated by commas.
         let all = |names: &[String], flag| -> Result<Vec<usize>, TableError> {
             let parts = |name: &String| match named(sheet, name, flag) {
@@ -203,10 +185,10 @@ impl Roles {
             |name: &Option<String>, flag| name.as_ref().map(|name| named(sheet, name, flag)).transpose();
         let roles = Roles {
             label: one(&options.label, "--label")?,
-            ignored: all(&choices.ignored, "--ignore")?,
-            categorical: all(&choices.categorical, "--categorical")?,
-            numeric: all(&choices.numeric, "--numeric")?,
-            group: one(&choices.group, "--group")?,
+            ignored: all(&options.ignored, "--ignore")?,
+            categorical: all(&options.categorical, "--categorical")?,
+            numeric: all(&options.numeric, "--numeric")?,
+            group: one(&options.group, "--group")?,
         };
         let flags = |at: usize| {
             let lists = [
@@ -243,8 +225,7 @@ struct Table<'a> {
     columns: &'a [survey::Column],
     /// The only source of the columns' scales.
     moments: &'a [Moments],
-    options: &'a Wishes,
-    choices: &'a Choices,
+    options: &'a SchemaOptions,
     roles: &'a Roles,
 }
 
@@ -277,7 +258,7 @@ fn scale_alike(columns: &mut [Column]) {
 impl Table<'_> {
     /// A figure that follows from a column's extreme values. In a private schema it is a power of two, so that it shows no row's value.
     fn extreme(&self, value: f64, round: fn(f64) -> f64) -> f64 {
-        if self.choices.private { round(value.log2()).exp2() } else { value }
+        if self.options.private { round(value.log2()).exp2() } else { value }
     }
 
     fn scale_by(&self, scaling: Scaling, numbers: &Moments) -> Scale {
@@ -295,7 +276,7 @@ impl Table<'_> {
     fn scale(&self, numbers: &Moments) -> Scale {
         let range = f64::from(numbers.most) - f64::from(numbers.least);
         let scale = rounded(numbers.mean(), numbers.deviation().max(self.extreme(range / 10.0, f64::floor)));
-        if self.choices.is_summary && range == 0.0 {
+        if self.options.is_summary && range == 0.0 {
             Scale { middle: numbers.least, spread: 0.0 }
         } else {
             scale

@@ -53,7 +53,7 @@ pub(super) fn disclosed_moments(
 impl Table<'_> {
     /// What the rule counts.
     pub(super) fn unit(&self) -> &'static str {
-        if self.choices.private && self.roles.group.is_some() { "groups" } else { "rows" }
+        if self.options.private && self.roles.group.is_some() { "groups" } else { "rows" }
     }
 
     /// Merges the label's rare classes into `(other)`, unless the user has named them. Returns a note if there are any.
@@ -69,7 +69,7 @@ impl Table<'_> {
             ["yes", "no", "true", "false"].contains(&class.to_lowercase().as_str())
                 || class.parse().is_ok_and(|number: usize| number <= classes.len())
         };
-        if !self.choices.private || self.choices.one_vs_rest.is_some() || classes.iter().all(is_plain) {
+        if !self.options.private || self.options.one_vs_rest.is_some() || classes.iter().all(is_plain) {
             return Ok(None);
         }
         let counted = codes::count(sheets, &[(at, self.columns[at].others > 0)], self.roles.group)?;
@@ -90,7 +90,7 @@ impl Table<'_> {
             self.sheet.names()[at]
         );
         classes.push(Schema::OTHER.into());
-        if (classes.len() < 2 && !self.choices.is_summary)
+        if (classes.len() < 2 && !self.options.is_summary)
             || self.options.outputs.is_some_and(|all| all != classes.len())
         {
             return Err(TableError::file(self.sheet.path(), text));

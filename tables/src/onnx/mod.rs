@@ -59,25 +59,11 @@ pub enum Layer {
 }
 
 /// Encodes the model as an ONNX file. `about` becomes its metadata.
+///
+/// The model also takes the values that a site maps to the session's. With `class_shares`, the class is the one whose probability
+/// is highest relative to its share.
 #[must_use]
-pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<u8> {
-    onnx_with(schema, layers, None, about)
-}
-
-/// Like [`onnx`]. With `class_shares`, the class is the one whose probability is highest relative to its share.
-#[must_use]
-pub fn onnx_with(
-    schema: &Schema,
-    layers: &[Layer],
-    class_shares: Option<&[f32]>,
-    about: &[(&str, String)],
-) -> Vec<u8> {
-    onnx_as(schema, &Reading::default(), layers, class_shares, about)
-}
-
-/// Like [`onnx_with`]. The model also takes the values that a site maps to the session's.
-#[must_use]
-pub fn onnx_as(
+pub fn onnx(
     schema: &Schema,
     reading: &Reading,
     layers: &[Layer],
@@ -348,7 +334,7 @@ mod tests {
             columns: vec![column("class", Kind::Number(scale)), column("/1", Kind::Category(words))],
         };
         let dense = Layer::Dense { weight: vec![0.5; 6], bias: vec![0.0; 2] };
-        let bytes = onnx(&schema, &[dense], &[("session", "abc".into())]);
+        let bytes = onnx(&schema, &Reading::default(), &[dense], None, &[("session", "abc".into())]);
         assert_eq!(bytes[..13], *b"\x08\x08\x12\x09driftless");
         let model = Model::decode(&bytes[..]).unwrap();
         let graph = model.graph.unwrap();

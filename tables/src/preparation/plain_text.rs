@@ -81,6 +81,6 @@ pub(super) fn plain_of(
     };
     let between = tokenizer.as_ref().and_then(Tokenizer::end_of_text).unwrap_or(BETWEEN);
     let forms = Forms { between, chats: CHATS, chat: &chat };
-    let plain = |path: &PathBuf| texts::plain_of(path, columns, &forms, folder, contents);
+    let plain = |path: &PathBuf| texts::plain(path, columns, &forms, folder, contents);
     paths.iter().map(plain).collect::<Result<_, _>>().map_err(|error| DataError::Other(Box::new(error)))
 }

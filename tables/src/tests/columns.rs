@@ -48,12 +48,13 @@ fn columns_are_ignored_or_retyped_by_name() {
     });
     let error = infer(&table, &private()).unwrap_err().to_string();
     assert!(error.contains("line 11: dose is \"about 5\"") && error.contains("--ignore"), "{error}");
-    let choices = Choices { ignored: words(&["Dose"]), categorical: words(&["ward"]), ..private() };
+    let choices = SchemaOptions { ignored: words(&["Dose"]), categorical: words(&["ward"]), ..private() };
     let described = infer(&table, &choices).unwrap().0;
     assert_eq!((left_out(&described), described.schema.inputs()), (vec!["dose"], 3 + 4 + 1));
-    let choices = Choices { ignored: words(&["dose,ward"]), numeric: words(&["zip"]), ..private() };
+    let choices = SchemaOptions { ignored: words(&["dose,ward"]), numeric: words(&["zip"]), ..private() };
     assert_eq!(infer(&table, &choices).unwrap().0.schema.inputs(), 2);
-    let error = infer(&table, &Choices { ignored: words(&["doze"]), ..private() }).unwrap_err().to_string();
+    let error =
+        infer(&table, &SchemaOptions { ignored: words(&["doze"]), ..private() }).unwrap_err().to_string();
     assert!(error.contains("no column \"doze\" for --ignore; it has zip, ward"), "{error}");
 }
 
@@ -70,7 +71,7 @@ fn identifiers_are_not_inputs() {
             rest(at)
         )
     });
-    let (described, advice) = infer(&table, &Choices::default()).unwrap();
+    let (described, advice) = infer(&table, &SchemaOptions::default()).unwrap();
     assert_eq!(left_out(&described), ["patient_id", "phone", "account"]);
     assert!(advice.starts_with("warning: platelets has a different integer in every row"), "{advice}");
 }
@@ -96,7 +97,8 @@ fn a_value_of_one_subject_is_rare_however_many_rows_it_has() {
     let table = lines("patient,job,age,label", 600, |at| {
         format!("{},{},{}", at / 20, if at < 20 { "mayor" } else { "clerk" }, rest(at))
     });
-    let schema = infer(&table, &Choices { group: Some("patient".into()), ..private() }).unwrap().0.schema;
+    let schema =
+        infer(&table, &SchemaOptions { group: Some("patient".into()), ..private() }).unwrap().0.schema;
     let kinds = [&schema.columns[0].holds, &schema.columns[1].holds];
     assert_eq!(kinds, [&Kind::Group, &Kind::Category(words(&["clerk", "(other)"]))]);
 }
@@ -112,7 +114,7 @@ fn none_and_a_dash_are_classes_among_words_and_missing_among_numbers() {
     let error = infer(&table.replacen(",31,", ",None,", 1), &private()).unwrap_err().to_string();
     assert!(error.contains("line 3: age is missing"), "{error}");
     let schema =
-        infer(&table, &Choices { one_vs_rest: Some("severe".into()), ..private() }).unwrap().0.schema;
+        infer(&table, &SchemaOptions { one_vs_rest: Some("severe".into()), ..private() }).unwrap().0.schema;
     assert_eq!(schema.label.holds, Target::Classes(words(&["Severe", "(other)"])));
     assert_eq!(encode(&table, &schema).unwrap().0.labels[..3], [1, 1, 0]);
 }
@@ -122,7 +124,7 @@ fn question_marks_are_filled_and_counted() {
     let table = lines("63.0,1.0,0", 30, |at| {
         format!("{},{},{}", 40 + at % 7, if at % 10 == 3 { "?" } else { "2.5" }, at % 2)
     });
-    let schema = infer(&table, &Choices { fills_question_marks: true, ..private() }).unwrap().0.schema;
+    let schema = infer(&table, &SchemaOptions { fills_question_marks: true, ..private() }).unwrap().0.schema;
     let (rows, said) = encode(&table, &schema).unwrap();
     assert!(rows.labels.len() == 31 && said.contains("3 in x2"), "{said}");
 }
@@ -132,7 +134,7 @@ fn a_header_may_recur_in_its_column_or_repeat_a_name() {
     let table = lines("smoker,age,age,label", 30, |at| {
         format!("{},{},{}", ["smoker", "non-smoker"][at % 2], at % 7, rest(at))
     });
-    let described = infer(&table, &Choices::default()).unwrap().0;
+    let described = infer(&table, &SchemaOptions::default()).unwrap().0;
     let names: Vec<&str> = described.schema.columns.iter().map(|column| column.name.as_str()).collect();
     assert_eq!((described.rows, names), (30, vec!["smoker", "age", "age (column 3)"]));
 }

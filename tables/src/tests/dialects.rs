@@ -23,7 +23,7 @@ fn fixture(name: &str) -> [PathBuf; 1] {
 
 #[test]
 fn csv_parquet_and_a_workbook_give_the_same_rows() {
-    let schema = infer(&visits(), &Choices::default()).unwrap().0.schema;
+    let schema = infer(&visits(), &SchemaOptions::default()).unwrap().0.schema;
     let expected = encode(&visits(), &schema).unwrap().0;
     let (Kind::Number(share), Kind::Date(seen)) = (&schema.columns[2].holds, &schema.columns[3].holds) else {
         panic!("{schema:?}")
@@ -31,22 +31,17 @@ fn csv_parquet_and_a_workbook_give_the_same_rows() {
     // The first visit was on day 18263 since 1970, at 02:30 UTC.
     assert_eq!(expected.features[3..5], [share.apply(0.05), seen.apply(18_263.0 + 2.5 / 24.0)]);
     for name in ["visits.parquet", "visits.xlsx"] {
-        let found =
-            describe_as(&fixture(name), &SchemaOptions::default(), &Choices::default(), &Reading::default());
+        let found = describe(&fixture(name), &SchemaOptions::default(), &Reading::default());
         assert_eq!(found.unwrap().0.schema, schema, "{name}");
-        assert_eq!(read_as(&fixture(name), &schema, &Reading::default()).unwrap(), expected, "{name}");
+        assert_eq!(read(&fixture(name), &schema, &Reading::default()).unwrap(), expected, "{name}");
     }
 }
 
 #[test]
 fn a_sheet_is_chosen_by_name() {
-    let schema = infer(&visits(), &Choices::default()).unwrap().0.schema;
+    let schema = infer(&visits(), &SchemaOptions::default()).unwrap().0.schema;
     let rows = |sheet: &str| {
-        read_as(
-            &fixture("visits.xlsx"),
-            &schema,
-            &Reading { sheet: Some(sheet.into()), ..Reading::default() },
-        )
+        read(&fixture("visits.xlsx"), &schema, &Reading { sheet: Some(sheet.into()), ..Reading::default() })
     };
     assert_eq!(rows("first week").unwrap().labels.len(), 7);
     assert!(rows("2021").unwrap_err().to_string().ends_with("it has Lookup, Notes, Data, First week"));
@@ -64,7 +59,7 @@ fn tables_are_recognized_by_their_content() {
     let folder = Folder::new();
     let is_table = |content: String| looks_like_table(&folder.file("a.data", content));
     let spaced = lines(" 1.5   2 no", 30, |at| format!("{:5}.5 {:3} yes", at * 3 % 11, at % 4));
-    assert_eq!(infer(&spaced, &Choices::default()).unwrap().0.rows, 31);
+    assert_eq!(infer(&spaced, &SchemaOptions::default()).unwrap().0.rows, 31);
     assert!(
         is_table(visits())
             && is_table(spaced)

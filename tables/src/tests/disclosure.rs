@@ -5,8 +5,8 @@ use driftless_protocol::agreed::manifest::{Kind, Scale};
 use super::*;
 use crate::column_values;
 
-fn by_patient() -> Choices {
-    Choices { group: Some("patient".into()), is_summary: true, ..private() }
+fn by_patient() -> SchemaOptions {
+    SchemaOptions { group: Some("patient".into()), is_summary: true, ..private() }
 }
 
 #[test]
@@ -37,7 +37,8 @@ fn each_patient_gives_one_value_from_any_of_their_rows() {
         |at: usize| format!("P{},{},{}", at / 3, ["admission,", "icu,", "ward,250.5"][at % 3], rest(at));
     let (folder, reading) = (Folder::new(), Reading::default());
     let files = [folder.file("a.csv", lines("patient,unit,late,age,label", 2700, row))];
-    let schema = describe_as(&files, &gaps(Gaps::Filled), &by_patient(), &reading).unwrap().0.schema;
+    let schema =
+        describe(&files, &SchemaOptions { gaps: Gaps::Filled, ..by_patient() }, &reading).unwrap().0.schema;
     let values = column_values(&files, &schema, &reading).unwrap();
     assert_eq!((values[1].len(), &values[2][..]), (900, &[250.5; 900][..]));
     // A third of 900 has a standard deviation of 14.

@@ -14,10 +14,7 @@ use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Gaps, Schema};
 
-use crate::{
-    Choices, Described, Encoded, Profile, Reading, SchemaOptions, TableError, describe, describe_as, read,
-    read_as,
-};
+use crate::{Described, Encoded, Profile, Reading, SchemaOptions, TableError, describe, read};
 
 /// Files in a folder of their own.
 struct Folder(tempfile::TempDir);
@@ -39,19 +36,18 @@ impl Folder {
         content: impl AsRef<[u8]>,
         options: &SchemaOptions,
     ) -> Result<Described, TableError> {
-        describe(&[self.file(name, content)], options)
+        Ok(describe(&[self.file(name, content)], options, &Reading::RULES_5)?.0)
     }
 
     fn read(&self, name: &str, content: impl AsRef<[u8]>, schema: &Schema) -> Result<Encoded, TableError> {
-        read(&[self.file(name, content)], schema)
+        read(&[self.file(name, content)], schema, &Reading::RULES_5)
     }
 }
 
 /// Infers a schema under rules 6. Also returns the advice, as one text.
-fn infer(content: &str, choices: &Choices) -> Result<(Described, String), TableError> {
-    let (folder, options) = (Folder::new(), SchemaOptions::default());
-    let (described, advice) =
-        describe_as(&[folder.file("a.csv", content)], &options, choices, &Reading::default())?;
+fn infer(content: &str, options: &SchemaOptions) -> Result<(Described, String), TableError> {
+    let folder = Folder::new();
+    let (described, advice) = describe(&[folder.file("a.csv", content)], options, &Reading::default())?;
     Ok((described, advice.join("\n")))
 }
 
@@ -61,7 +57,7 @@ fn encode(content: &str, schema: &Schema) -> Result<(Encoded, String), TableErro
     let files = [folder.file("b.csv", content)];
     let profile = Profile::read(&files, schema, &Reading::default(), true)?;
     let lines = [profile.notes(), profile.warnings(), profile.rare_class().into_iter().collect()].concat();
-    Ok((read_as(&files, schema, &Reading::default())?, lines.join("\n")))
+    Ok((read(&files, schema, &Reading::default())?, lines.join("\n")))
 }
 
 /// A table of this many rows.
@@ -74,8 +70,8 @@ fn rest(at: usize) -> String {
     format!("{}.5,{}", 30 + at * 7 % 47, ["no", "yes"][at % 2])
 }
 
-fn private() -> Choices {
-    Choices { private: true, ..Choices::default() }
+fn private() -> SchemaOptions {
+    SchemaOptions { private: true, ..SchemaOptions::default() }
 }
 
 fn gaps(gaps: Gaps) -> SchemaOptions {

@@ -59,13 +59,9 @@ fn every_row_that_is_not_used_is_counted() {
 fn without_a_header_the_label_may_be_anywhere_and_the_width_must_match() {
     let table: String =
         (0..30).map(|at| format!("{},{},{},9\n", ["no", "yes"][at % 2], at % 7, 100 + at % 5)).collect();
-    let (folder, options) =
-        (Folder::new(), SchemaOptions { label: Some("x1".into()), ..SchemaOptions::default() });
-    let choices = Choices { ignored: vec!["x4".into()], ..private() };
-    let schema = describe_as(&[folder.file("a.csv", &table)], &options, &choices, &Reading::default())
-        .unwrap()
-        .0
-        .schema;
+    let folder = Folder::new();
+    let options = SchemaOptions { label: Some("x1".into()), ignored: vec!["x4".into()], ..private() };
+    let schema = describe(&[folder.file("a.csv", &table)], &options, &Reading::default()).unwrap().0.schema;
     let (rows, said) = encode(&table, &schema).unwrap();
     assert_eq!((&rows.labels[..2], rows.features.len(), said.as_str()), (&[0, 1][..], 60, ""));
     assert!(rows.features.iter().all(|value| value.abs() < 2.0));
@@ -107,10 +103,10 @@ fn mapped_values_are_read_as_the_sessions_and_later_files_inherit_that() {
     for (header, rows) in [("gender,label", ["m,0", "F,1.0"]), ("sex,label", ["male,no", "f,1"])] {
         let mut later = Reading::default();
         later.inherit(&training, &header.split(',').map(String::from).collect::<Vec<_>>());
-        assert_eq!(read_as(&[folder.file("b.csv", table(header, rows))], &schema, &later).unwrap(), expected);
+        assert_eq!(read(&[folder.file("b.csv", table(header, rows))], &schema, &later).unwrap(), expected);
     }
     training.map_value("smoker", "Y", "yes");
-    let error = read_as(&[folder.file("b.csv", table("gender,label", ["M,0", "F,1"]))], &schema, &training)
-        .unwrap_err();
+    let error =
+        read(&[folder.file("b.csv", table("gender,label", ["M,0", "F,1"]))], &schema, &training).unwrap_err();
     assert!(error.to_string().contains("no column \"smoker\" for --map"), "{error}");
 }

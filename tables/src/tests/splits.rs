@@ -37,7 +37,8 @@ fn appended_and_repeated_rows_move_no_row() {
 fn a_subject_is_one_record_on_one_side() {
     let table =
         lines("patient,height,age,label", 400, |at| format!("P{},{}.5,{}", at % 100, at % 100, rest(at)));
-    let schema = infer(&table, &Choices { group: Some("patient".into()), ..private() }).unwrap().0.schema;
+    let schema =
+        infer(&table, &SchemaOptions { group: Some("patient".into()), ..private() }).unwrap().0.schema;
     let [training, validation] = sides(&table, &schema);
     assert!(training.is_disjoint(&validation) && training.len() + validation.len() == 100);
     let expected: Vec<u32> = (1..=training.len() as u32).map(|records| 4 * records).collect();
@@ -56,7 +57,8 @@ fn a_table_of_few_combinations_keeps_all_of_them_for_training() {
 fn the_subjects_in_a_part_of_the_validation_rows_are_counted_exactly() {
     // The subjects have from 1 to 99 rows, and each has a height of its own.
     let table = lines("patient,height,age,label", 2500, |at| format!("P{0},{0}.5,{1}", at.isqrt(), rest(at)));
-    let schema = infer(&table, &Choices { group: Some("patient".into()), ..private() }).unwrap().0.schema;
+    let schema =
+        infer(&table, &SchemaOptions { group: Some("patient".into()), ..private() }).unwrap().0.schema;
     let (folder, Split { rows, record_ends }) = (Folder::new(), split_of(&table, &schema));
     let profile = Profile::read(&[folder.file("a.csv", &table)], &schema, &Reading::default(), true).unwrap();
     let heights = rows.features.iter().step_by(schema.inputs()).skip(*record_ends.last().unwrap() as usize);

@@ -82,7 +82,7 @@ fn a_model_that_does_not_fit_is_refused_before_anything_is_compiled() {
     fails(
         node.command(&new).env("STAND_IN_MIB", "100"),
         &[
-            "has 105 MB, but this session needs",
+            "has 104.9 MB, but this session needs",
             "does not have enough memory",
             "less is free",
             "--device cpu",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::path::Path;
 
-use driftless::cli::report::Report;
+use driftless::report::Report;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, Manifest};

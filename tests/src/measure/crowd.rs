@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
-use driftless::cli::report::{Line, Report};
-use driftless::founding::terms::Overrides;
+use driftless::report::{Line, Report};
+use driftless_presets::presets::Overrides;
 use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;

@@ -73,7 +73,7 @@ fn a_join_whose_budget_is_refused_leaves_nothing_to_run() {
 #[test]
 fn the_audit_lists_followers_and_updates_that_no_block_counts() {
     let [ward, other, follower] = [(); 3].map(|()| Site::new());
-    let (mut creator, invitation) = ward.create("--min-sites 2 --committee steward");
+    let (mut creator, invitation) = ward.create("--min-sites 2 --committee sole-voter");
     let mut following = follower.start(&format!("join {invitation} --data TABLE --follow"));
     let mut joiner = other.start(&format!("join {invitation} --data TABLE"));
     following.event("block");

@@ -38,7 +38,7 @@ fn the_monthly_cap_and_an_offline_pause_survive_a_kill() {
     let (creator, member) = (User::new(), User::new());
     let (_first, invitation) = creator.creates("plays");
     member.runs("set --monthly 1MB").done();
-    waits(&mut member.joins(&invitation), "this month's 1.00 MB of traffic are used up");
+    waits(&mut member.joins(&invitation), "this month's 1.0 MB of traffic are used up");
 
     let mut again = member.starts("run");
     waits(&mut again, "used up");
@@ -71,7 +71,7 @@ fn training_waits_for_its_hours_and_stops_at_its_disk_writes() {
     node.event("block");
 
     user.runs("set --writes-per-day 2MB").done();
-    waits(&mut node, "today's 2.00 MB of disk writes are used up");
+    waits(&mut node, "today's 2.0 MB of disk writes are used up");
     user.runs("set --writes-per-day unlimited").done();
     node.event("block");
     user.runs("set --disk 1kB").done();

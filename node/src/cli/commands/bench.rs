@@ -19,14 +19,12 @@ use crate::creation::config::{self, Overrides};
 use crate::creation::hub::{Files, Hub};
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
 use driftless_network::bandwidth::Rate;
 use driftless_network::blobs::bench;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::check_size;
 use driftless_runtime::engine::device::Device;
-
-#[doc(hidden)]
-pub use crate::cli::released::BenchArguments;
 
 /// Benchmark this machine: training throughput by default, or data transfer or the latency of a round.
 #[derive(Debug, Clone, Default, Args)]
@@ -87,19 +85,19 @@ pub(in crate::cli) fn seconds(text: &str) -> Result<f64, String> {
 
 /// The benchmarks other than training throughput.
 #[derive(Debug, Clone, Subcommand)]
-pub enum BenchCommand {
+pub(crate) enum BenchCommand {
     /// Compare the data plane's throughput with plain QUIC, between two processes on loopback.
     #[command(after_help = "Example: driftless bench blobs --size 64MiB --cap 10Mbit")]
-    Blobs(BenchBlobsArguments),
+    Blobs(BenchBlobsOptions),
     /// Measure the latency of one round (one exchange of updates) for a model of 1M float32 parameters, with
     /// almost no training.
     #[command(after_help = "Example: driftless bench slot --json")]
-    Slot(BenchSlotArguments),
+    Slot(BenchSlotOptions),
 }
 
 /// Options of `bench blobs`.
 #[derive(Debug, Clone, Args)]
-pub struct BenchBlobsArguments {
+pub(crate) struct BenchBlobsOptions {
     /// Size of the file to transfer.
     #[arg(long, default_value = "64MiB", value_parser = size)]
     pub size: u64,
@@ -113,7 +111,7 @@ pub struct BenchBlobsArguments {
 
 /// Options of `bench slot`.
 #[derive(Debug, Clone, Args)]
-pub struct BenchSlotArguments {
+pub(crate) struct BenchSlotOptions {
     /// Number of peers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub peers: u16,
@@ -124,7 +122,7 @@ pub struct BenchSlotArguments {
 
 /// Options of the hidden server of `bench blobs`.
 #[derive(Debug, Clone, Args)]
-pub struct ServeBlobsArguments {
+pub(crate) struct ServeBlobsOptions {
     /// The server's data folder.
     pub folder: PathBuf,
     /// Size of the file to serve.
@@ -221,7 +219,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
     Ok(())
 }
 
-async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), CommandError> {
+async fn blobs(options: &BenchBlobsOptions, output: Output) -> Result<(), CommandError> {
     let temporary = |source| CommandError::File { path: std::env::temp_dir(), source };
     let folder = tempfile::Builder::new().prefix("driftless-bench-").tempdir().map_err(temporary)?;
     let cap = options.cap.unwrap_or(Rate::UNLIMITED);
@@ -238,7 +236,7 @@ async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), Comm
 }
 
 /// Runs the server process of `bench blobs`.
-pub(crate) async fn serve(options: &ServeBlobsArguments) -> Result<(), CommandError> {
+pub(crate) async fn serve(options: &ServeBlobsOptions) -> Result<(), CommandError> {
     Ok(blob_bench::serve(&options.folder, options.size, options.cap).await?)
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::guests::resolve;
 use super::sessions::{SessionArgument, about, ask_running, show_warning};
-use crate::daemon::local_socket::Verb;
+use crate::daemon::local_socket::{Question, Verb};
 use crate::error::CommandError;
 use crate::states::earlier::{Earlier, rollback_target};
 use crate::terminal::hints::with_dir;
@@ -166,15 +166,17 @@ pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result
         return hand_vote(&folder, &voter.trim().to_lowercase(), options, output).await;
     }
     let changes = options.changes(&folder, output)?;
-    let question = about(Verb::Change, &options.which).changing(changes.clone());
-    let mut objects =
-        ask_running(&folder, question.clone().meant(options.yes).interactively(prompt::is_possible(output)))
-            .await?;
+    let question = Question { changes: changes.clone(), ..about(Verb::Change, &options.which) };
+    let mut objects = ask_running(
+        &folder,
+        Question { yes: options.yes, interactive: prompt::is_possible(output), ..question.clone() },
+    )
+    .await?;
     if let Some(doubts) = objects.first().and_then(|object| object.get("doubts")?.as_str()) {
         if !prompt::confirm(&format!("{doubts}. Make this change?"), output).await {
             return Err(CommandError::Failed("nothing was changed".into()));
         }
-        objects = ask_running(&folder, question.meant(true)).await?;
+        objects = ask_running(&folder, Question { yes: true, ..question }).await?;
     }
     for (change, object) in changes.iter().zip(&objects) {
         show_warning(object, output);
@@ -195,8 +197,7 @@ async fn hand_vote(
 ) -> Result<(), CommandError> {
     let me = folder.identity()?.map(|signer| signer.key());
     let voter = me.filter(|_| typed == "me").map_or_else(|| resolve(folder, typed, &options.which), Ok)?;
-    let mut question = about(Verb::Reset, &options.which).meant(options.yes);
-    question.voter = Some(voter);
+    let question = Question { yes: options.yes, voter: Some(voter), ..about(Verb::Reset, &options.which) };
     for object in ask_running(folder, question).await? {
         output.result(&object, || match me == Some(voter) {
             true => "this peer is the sole voter again".into(),

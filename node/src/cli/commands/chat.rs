@@ -24,7 +24,7 @@ use crate::terminal::streams::Stderr;
     after_help = "Examples:\n  driftless chat\n  driftless chat support --prompt \"Where is my order?\" --temperature 0"
 )]
 #[non_exhaustive]
-pub struct ChatArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -55,7 +55,7 @@ pub struct ChatArguments {
 }
 
 /// Answers each message, and prints the answers as they are generated.
-pub(crate) fn run(options: &ChatArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let mut offline = load_built_in(dir, options.state.session.as_deref(), output)?;
     if options.original {
         offline.state = match offline.base() {

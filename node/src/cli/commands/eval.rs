@@ -21,7 +21,7 @@ use crate::terminal::output::Output;
 use driftless_runtime::engine::data::data_in;
 use driftless_runtime::engine::predictor::Predictor;
 use driftless_runtime::engine::quality::Quality;
-use driftless_runtime::engine::quality_page::{Judged, page_with};
+use driftless_runtime::engine::quality_page::{Judged, page};
 use driftless_runtime::engine::table::{TableReader, TableSettings};
 use driftless_runtime::engine::uncertainty::Uncertainty;
 use driftless_runtime::engine::validator::{Measured, train_alone};
@@ -29,9 +29,6 @@ use driftless_runtime::offline::{self, Offline};
 use driftless_runtime::session::node::NodeError;
 use driftless_tables::preparation::{Dataset, Prepared};
 use driftless_tables::preparation::{Reads, load_tokenizer};
-
-#[doc(hidden)]
-pub use crate::cli::released::EvalArguments;
 
 /// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
 /// own rows alone.
@@ -177,8 +174,10 @@ pub(crate) fn reader_of(
     let settings = TableSettings { missing: settings.missing.or(filled), ..settings.clone() };
     let mut reader = TableReader::new(&offline.charter.manifest, &settings).ok_or_else(no_schema)?;
     if let Some(first) = files.first().filter(|_| !trained.renamed.is_empty() || !trained.mapped.is_empty()) {
-        let as_written =
-            Sheet::open_as(first, &Reading { renamed: Default::default(), ..reader.reading.clone() })?;
+        let as_written = Sheet::open(
+            first,
+            &Reading { renamed: Default::default(), mapped: Default::default(), ..reader.reading.clone() },
+        )?;
         reader.reading.inherit(&trained.reading(), as_written.names());
     }
     let profile = reader.profile(files, needs_label)?;
@@ -247,7 +246,7 @@ fn judge(
 ) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, options.threads, output)?;
     let reader = reader_of(offline, &options.data, settings, true, output)?;
-    let rows = driftless_tables::read_as(&options.data, &reader.schema, &reader.reading)?;
+    let rows = driftless_tables::read(&options.data, &reader.schema, &reader.reading)?;
     if rows.labels.is_empty() {
         return Err(CommandError::Failed(
             "the files given with --data contain no rows to evaluate on".into(),
@@ -265,7 +264,7 @@ fn judge(
             Judged { name, about, schema, told: &predicted, labels: &rows.labels, quality: &quality };
         files::write(
             path,
-            page_with(&judged, &uncertainty.lines()),
+            page(&judged, &uncertainty.lines()),
             &files::session_inputs(&offline.folder).and(&options.data),
         )?;
     }
@@ -321,8 +320,11 @@ pub(crate) fn predictor(
     if schema.balanced && schema.outputs() > 1 {
         output.note(&format!("warning: {OVERSAMPLED}"));
     }
-    let predictor = Predictor::new(evaluator(offline, &offline.state, threads, ROWS)?, schema);
-    Ok(predictor.deciding_by(manifest.class_shares.clone()))
+    Ok(Predictor::new(
+        evaluator(offline, &offline.state, threads, ROWS)?,
+        schema,
+        manifest.class_shares.clone(),
+    ))
 }
 
 /// What `balanced` in a schema means for the predictions.

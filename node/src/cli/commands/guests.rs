@@ -8,16 +8,14 @@ use clap::{Args, ValueEnum};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Role;
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_protocol::basics::quantity;
 use serde_json::{Map, Value};
 
 use super::identity::key;
 use super::join::read_invitation;
 use super::sessions::{SessionArgument, about, ask_running, show_warning};
-use crate::cli::flags::stun_server;
-use crate::daemon::local_socket::text_of;
-use crate::daemon::local_socket::{Verb, ask};
+use crate::daemon::local_socket::{Question, Verb, ask, text_of};
 use crate::daemon::reach::{self, Changes};
+use crate::daemon::settings::stun_server;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
@@ -26,9 +24,6 @@ use driftless_runtime::session::admissions::InvitationBook;
 use driftless_runtime::session::node::InvitationOptions;
 use driftless_runtime::session::readers::is_follower_ticket;
 use driftless_runtime::store::Folder;
-
-#[doc(hidden)]
-pub use crate::cli::released::InviteArguments;
 
 /// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
 /// or from a member with the invite role, allows training.
@@ -70,7 +65,7 @@ pub(crate) struct InviteOptions {
 
 /// What an invited peer may do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum RoleName {
+pub(crate) enum RoleName {
     /// Receive the model and all updates, without training.
     Follow,
     /// Also train.
@@ -85,7 +80,7 @@ pub enum RoleName {
 /// Remove a member from a session, or revoke an invitation to it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke invitation.txt")]
-pub struct RevokeArguments {
+pub(crate) struct RevokeOptions {
     /// A member's key or an invitation's id, or a prefix of it as `driftless members` and `driftless invitations` print it.
     /// Or an invitation: a file that contains it, - for standard input, or its text.
     pub what: String,
@@ -100,10 +95,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(in crate::cli) fn when(text: &str) -> Result<SystemTime, String> {
     let text = text.trim();
     let date = || humantime::parse_rfc3339_weak(&format!("{text} 00:00:00")).ok().map(|at| at + DAY);
-    // `humantime` also understands months and years.
-    let lasts = humantime::parse_duration(text)
-        .or_else(|_| quantity::span(text).map(|span| Duration::from_micros(span.0)));
-    let at = match lasts {
+    let at = match humantime::parse_duration(text) {
         Ok(lasts) => SystemTime::now().checked_add(lasts),
         Err(_) => date().or_else(|| humantime::parse_rfc3339_weak(text).ok()),
     };
@@ -119,7 +111,6 @@ pub(in crate::cli) fn when(text: &str) -> Result<SystemTime, String> {
 /// Prints an invitation.
 pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) -> Result<(), CommandError> {
     let InviteOptions { which, key, once, role, until, group_size, stun, bootstrap, publish } = options;
-    let group_size = *group_size;
     let until = until.and_then(|at| Some(at.duration_since(UNIX_EPOCH).ok()?.as_secs()));
     let role = match role {
         RoleName::Follow => Role::Follow,
@@ -133,13 +124,12 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
     let folder = Folder::open(dir)?;
     let changes = Changes { stun: stun.clone(), bootstrap: bootstrap.clone(), publish: *publish };
     let verdict = match reach::ask(&folder, which.session.clone(), changes.clone()).await {
-        // A node of an earlier release gives no verdict.
+        // A node that is offline gives no verdict. The next request then says what is wrong.
         Err(_) if changes == Changes::default() => None,
         verdict => Some(verdict?),
     };
-    for object in
-        &mut ask(&folder, about(Verb::Invite, which).letting_in(restrictions).for_group(group_size)).await?
-    {
+    let question = Question { guest: restrictions, group: *group_size, ..about(Verb::Invite, which) };
+    for object in &mut ask(&folder, question).await? {
         object.extend(verdict.as_ref().map(|verdict| ("reach".into(), verdict.with_reason().into())));
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
@@ -154,17 +144,13 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
 }
 
 /// Revokes a membership or an invitation.
-pub(crate) async fn revoke(
-    dir: &Path,
-    options: &RevokeArguments,
-    output: Output,
-) -> Result<(), CommandError> {
-    let RevokeArguments { what, which } = options;
+pub(crate) async fn revoke(dir: &Path, options: &RevokeOptions, output: Output) -> Result<(), CommandError> {
+    let RevokeOptions { what, which } = options;
     let folder = Folder::open(dir)?;
     let typed = what.trim().to_lowercase();
     let is_key = typed.bytes().all(|byte| byte.is_ascii_hexdigit());
     let question = if is_key {
-        about(Verb::Revoke, which).revoking(resolve(&folder, &typed, which)?)
+        Question { key: Some(resolve(&folder, &typed, which)?), ..about(Verb::Revoke, which) }
     } else {
         let Invitation { ticket, session, .. } = Invitation::from_text(&read_invitation(what)?)?;
         let nothing = "there is nothing to revoke: this invitation grants no right to train or to follow a closed session";
@@ -174,9 +160,11 @@ pub(crate) async fn revoke(
             .identity()?
             .map(|signer| signer.key())
             .is_some_and(|me| ticket.admit(session, me).grant(session, me, me).is_some());
-        about(Verb::Revoke, &SessionArgument { session: Some(short(session)) })
-            .revoking(ticket.key())
-            .meant(is_own)
+        Question {
+            key: Some(ticket.key()),
+            yes: is_own,
+            ..about(Verb::Revoke, &SessionArgument { session: Some(short(session)) })
+        }
     };
     let objects = ask_running(&folder, question).await?;
     for object in &objects {

@@ -25,7 +25,7 @@ use driftless_runtime::offline::verify::{Followed, charter_of, follow};
 #[command(
     after_help = "Examples:\n  driftless history plays --details\n  driftless history D/peer-0 --csv > run.csv"
 )]
-pub struct HistoryArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -109,7 +109,7 @@ const COLUMNS: &str =
     "height,block,digest,attempt,precommits,stream,slot,member,steps,tokens,weight,bytes,root";
 
 /// Lists the blocks of a session's folder.
-pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     if options.csv && output.is_json() {
         return Err(CommandError::Usage("--csv and --json cannot be used together".into()));
     }

@@ -15,7 +15,7 @@ use driftless_runtime::store::Folder;
 /// Print this node's public key, or replace its key pair.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless identity")]
-pub struct IdentityArguments {
+pub(crate) struct Options {
     /// Generate a new key, replacing the current one.
     #[arg(long)]
     pub new: bool,
@@ -28,7 +28,7 @@ pub struct IdentityArguments {
 }
 
 /// Prints the key, or replaces it.
-pub(crate) fn run(options: &IdentityArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::create(dir)?;
     if options.new {
         return replace(&folder, options, output);
@@ -47,7 +47,7 @@ pub(crate) fn own(folder: &Folder) -> Result<Signer, CommandError> {
     Ok(folder.identity_or_new()?)
 }
 
-fn replace(folder: &Folder, options: &IdentityArguments, output: Output) -> Result<(), CommandError> {
+fn replace(folder: &Folder, options: &Options, output: Output) -> Result<(), CommandError> {
     let _lock = folder.lock()?;
     let sessions = folder.sessions()?.len();
     if sessions > 0 && !options.force {

@@ -14,7 +14,8 @@ use crate::creation::source::pretrained::Pretrained;
 use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::hints::{dir_flag, quoted};
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::store::Folder;
 
 /// Validate a Hugging Face model (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
@@ -23,7 +24,7 @@ use driftless_runtime::store::Folder;
 #[command(
     after_help = "Examples:\n  driftless import ./gpt2\n  driftless import ./SmolLM2-135M --context 1024"
 )]
-pub struct ImportArguments {
+pub(crate) struct Options {
     /// A folder with config.json and either model.safetensors or the shards listed in
     /// model.safetensors.index.json; or OWNER/NAME of a model on the Hugging Face Hub.
     pub folder: PathBuf,
@@ -38,7 +39,7 @@ pub struct ImportArguments {
 
 /// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.
 pub(crate) async fn run(
-    options: &ImportArguments,
+    options: &Options,
     dir: &Path,
     hub: &Hub,
     output: Output,

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use driftless_output::table;
 use driftless_protocol::agreed::transition::may_invite;
 use serde_json::json;
 
@@ -21,11 +22,7 @@ pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(
     let me = data_folder.identity()?.map(|signer| signer.key());
     let issuer = me.filter(|me| may_invite(&offline.charter, control, me));
     let open = issuer.map(|issuer| open_invitations(&book, control, issuer)).unwrap_or_default();
-    output.text(&match open.is_empty() {
-        true => "this peer has no open invitations".into(),
-        false => line(["id", "role", "admits", "created", "expires", ""]),
-    });
-    let withdrawn = book.withdrawn();
+    let (withdrawn, mut rows) = (book.withdrawn(), Vec::new());
     for Issued { ticket, created, restrictions } in open {
         let pending = withdrawn.contains(&ticket);
         let object = json!({ "event": "invitation", "id": ticket, "role": restrictions.role, "for": restrictions.key, "once": restrictions.once,
@@ -37,13 +34,14 @@ pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(
         let role = object["role"].as_str().unwrap_or_default();
         let note = if pending { "revocation pending" } else { "" };
         let (created, until) = (time(created, "unknown"), time(restrictions.until, "never"));
-        output.result(&object, || line([&ticket.short(), role, &admits, &created, &until, note]));
+        rows.push([ticket.short(), role.into(), admits, created, until, note.into()]);
+        output.object(&object);
     }
+    output.text(&match rows.is_empty() {
+        true => "this peer has no open invitations".into(),
+        false => table(6, ["id", "role", "admits", "created", "expires", ""], rows),
+    });
     Ok(())
-}
-
-fn line([id, role, admits, created, expires, note]: [&str; 6]) -> String {
-    format!("{id:8}  {role:10}  {admits:8}  {created:20}  {expires:20}  {note}").trim_end().to_owned()
 }
 
 fn time(seconds: Option<u64>, otherwise: &str) -> String {

@@ -12,12 +12,12 @@ use driftless_protocol::agreed::manifest::Manifest;
 use super::{open_sessions, replying};
 use crate::cli::costs::{Costs, DatasetCopy};
 use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, TableFileFlags};
-use crate::cli::terms::{self, TermsArguments};
+use crate::cli::terms::{self, TermsFlags};
 use crate::creation::original;
 use crate::daemon::download::Inspection;
 use crate::daemon::host::Host;
 use crate::daemon::model_sources::ModelSources;
-use crate::daemon::settings::{Config, SettingsWithProxy};
+use crate::daemon::settings::{Config, Settings};
 use crate::daemon::{reach, saved};
 use crate::error::CommandError;
 use crate::pytorch::{self, Choice, Inputs};
@@ -29,9 +29,6 @@ use driftless_runtime::engine::{advice, gpu_driver};
 use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
 use driftless_runtime::store::size::folder_size;
 use driftless_runtime::store::{Folder, SessionFolder};
-
-#[doc(hidden)]
-pub use crate::cli::released::JoinArguments;
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
@@ -108,7 +105,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub table_files: TableFileFlags,
     #[command(flatten)]
-    pub terms: TermsArguments,
+    pub terms: TermsFlags,
 }
 
 /// Lists the everyday arguments together, and leaves the others to `--help`.
@@ -125,8 +122,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     options.network.slow_down();
     let mut typed = options.network.settings()?;
     if let Some(host) = &options.list {
-        let (_, proxy) = typed.resolve(dir)?;
-        return open_sessions::run(host, proxy, output).await;
+        return open_sessions::run(host, typed.resolve(dir)?.node.proxy, output).await;
     }
     let text = read_invitation(&options.invitation)?;
     if text.contains(Reply::PREFIX) {
@@ -135,16 +131,16 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         ));
     }
     let invitation = Invitation::from_text(&text)?;
-    typed.settings.contribute = options.follow.then_some(false);
+    typed.contribute = options.follow.then_some(false);
     let given = typed.clone();
     let (typed, invitation) = saved::joined_before(&dir, typed, invitation)?;
-    let (config, proxy) = typed.resolve(dir)?;
+    let config = typed.resolve(dir)?;
     if let Some(path) = options.data.iter().chain(&options.base).find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
     let sources =
         ModelSources::new(options.base.as_deref(), (options.hub || options.no_hub).then_some(options.hub));
-    let mut host = Host::start(&given, &config, proxy, output).await?;
+    let mut host = Host::start(&given, &config, output).await?;
     let own = host.folder().session(invitation.session);
     match &host {
         Host::Own(foreground) => foreground.say_started(),
@@ -176,7 +172,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let pytorch = match options.script {
         true => None,
-        false => host.wait_for(&invitation, engine_of(manifest.manifest(), &own, &typed, &config)).await??,
+        false => host.wait_for(&invitation, engine_of(manifest.manifest(), &own, &config)).await??,
     };
     let needs_inputs = recipe.is_some()
         && (Inputs::read(&own).is_none() || options.base.is_some() || !options.data.is_empty());
@@ -228,7 +224,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
     host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
-    let trains = typed.settings.contribute != Some(false);
+    let trains = typed.contribute != Some(false);
     let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), trains, output)?;
     if trains {
         options.privacy.check_stated(host.folder(), manifest.manifest(), &[])?;
@@ -269,9 +265,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     options.network.keep_tensorboard(&own)?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {
-        Host::Other(node) => node.open(&own, &SettingsWithProxy::default(), options.script, output).await,
+        Host::Other(node) => node.open(&own, &Settings::default(), options.script, output).await,
         Host::Own(mut foreground) => {
-            let session = foreground.add(&own, SettingsWithProxy::default(), options.script)?;
+            let session = foreground.add(&own, Settings::default(), options.script)?;
             foreground.resume(session).await?;
             if is_known {
                 tokio::spawn(replying::reply_if_alone(
@@ -289,19 +285,12 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
 async fn engine_of(
     manifest: &Manifest,
     own: &SessionFolder,
-    typed: &SettingsWithProxy,
     config: &Config,
 ) -> Result<Option<Choice>, CommandError> {
     if !config.contribute {
         return Ok(None);
     }
-    pytorch::choose(
-        manifest,
-        own,
-        typed.or_those_of(&config.node.dir)?.engine,
-        (&config.compute.device, config.stand),
-    )
-    .await
+    pytorch::choose(manifest, own, config.engine, (&config.compute.device, config.stand)).await
 }
 
 /// Checks that this peer has what the trainer of a session with a recipe reads.
@@ -316,7 +305,7 @@ fn check_inputs(manifest: &Manifest, options: &Options, sources: &ModelSources) 
 }
 
 /// Names the way to train that this command cannot take by itself. The Python package, which asks for JSON, knows it already.
-fn advise(manifest: &Manifest, typed: &SettingsWithProxy, config: &Config, output: Output) {
+fn advise(manifest: &Manifest, typed: &Settings, config: &Config, output: Output) {
     if manifest.model.is_external() && !output.is_json() {
         output.note(
             "note: a script trains this session, and this command would only wait for it. Ask the creator for that script, or for \
@@ -356,13 +345,13 @@ fn costs_of(
 /// `driftless plan INVITATION`: shows what `join` would, and fails if the session does not fit.
 pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     let invitation = Invitation::from_text(&read_invitation(argument)?)?;
-    let (config, proxy) = SettingsWithProxy::default().resolve(dir)?;
+    let config = Settings::default().resolve(dir)?;
     let config = Config { upnp: false, ..config };
-    let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
+    let mut host = Host::start(&Settings::default(), &config, output).await?;
     say_contacting(&invitation, output);
     let inspection = host.inspect(&invitation, output).await?;
     let (manifest, own) = (inspection.manifest(&invitation)?, host.folder().session(invitation.session));
-    let pytorch = engine_of(manifest.manifest(), &own, &SettingsWithProxy::default(), &config).await;
+    let pytorch = engine_of(manifest.manifest(), &own, &config).await;
     let model = (&ModelSources::new(None, None), host.folder());
     let engine = (false, pytorch.as_ref().ok().copied().flatten());
     let costs = costs_of(&inspection, &invitation, &config, DatasetCopy::default(), engine, model)?;

@@ -4,12 +4,11 @@ mod markdown;
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
 use driftless_output::{Destination, Inputs, OutputFolder};
 use serde_json::json;
 
-use crate::cli::Invocation;
 use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -19,7 +18,7 @@ use crate::terminal::output::Output;
 #[command(
     after_help = "Example: driftless completions bash > ~/.local/share/bash-completion/completions/driftless"
 )]
-pub struct CompletionsArguments {
+pub(crate) struct CompletionsOptions {
     /// The shell to generate the script for.
     pub shell: Shell,
 }
@@ -27,13 +26,13 @@ pub struct CompletionsArguments {
 /// Write a man page for every command, or the command reference as Markdown.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless man --out ~/.local/share/man/man1")]
-pub struct ManArguments {
+pub(crate) struct ManOptions {
     /// The folder for the man pages, or a file ending in .md for the Markdown reference.
     #[arg(long, value_name = "DIR|FILE.md")]
     pub out: PathBuf,
 }
 
-pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) fn completions(options: &CompletionsOptions, output: Output) -> Result<(), CommandError> {
     let mut script = Vec::new();
     clap_complete::generate(options.shell, &mut for_people(), "driftless", &mut script);
     let script = String::from_utf8_lossy(&script);
@@ -41,9 +40,9 @@ pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Res
     Ok(())
 }
 
-pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) fn man(ManOptions { out }: &ManOptions, output: Output) -> Result<(), CommandError> {
     if out.extension() == Some("md".as_ref()) && !out.is_dir() {
-        files::write(out, markdown::reference(Invocation::command()), &Inputs::default())?;
+        files::write(out, markdown::reference(crate::command()), &Inputs::default())?;
         let file = out.display().to_string();
         output.result(&json!({ "event": "man", "file": file }), || {
             format!("wrote the command reference to {file}")
@@ -56,7 +55,7 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
     };
     let written = Destination::open(out).and_then(|found| {
         let folder = OutputFolder::at(found.with_earlier(is_page))?;
-        clap_mangen::generate_to(Invocation::command(), folder.staging())?;
+        clap_mangen::generate_to(crate::command(), folder.staging())?;
         folder.commit(&Inputs::default(), |_| false)
     });
     written.map_err(files::failed(out))?;
@@ -68,7 +67,7 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
 
 /// The command tree without hidden subcommands, which the generators would otherwise include.
 fn for_people() -> clap::Command {
-    let all = Invocation::command();
+    let all = crate::command();
     let shown = all.get_subcommands().filter(|command| !command.is_hide_set());
     clap::Command::new("driftless")
         .version(env!("CARGO_PKG_VERSION"))

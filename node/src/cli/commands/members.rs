@@ -13,8 +13,9 @@ use super::StateArgument;
 use crate::daemon::foreground::count;
 use crate::error::CommandError;
 use crate::terminal::files;
-use crate::terminal::output::{Output, columns};
+use crate::terminal::output::Output;
 use crate::terminal::report::{noise_parts, noise_text};
+use driftless_output::table;
 use driftless_runtime::offline::silos::{self, Silo};
 use driftless_runtime::offline::verify;
 use driftless_runtime::offline::{self, Offline};
@@ -23,9 +24,6 @@ use driftless_runtime::store::ChainReader;
 use driftless_runtime::store::held_out::{self, Figures};
 use driftless_runtime::store::notes::{CLIPPED, Clipped};
 use driftless_runtime::store::validation::{self, Metrics, Reports};
-
-#[doc(hidden)]
-pub use crate::cli::released::MembersArguments;
 
 /// List the members of a session, past and present, with their names and total tokens. For a federated session, also show each site's steps, waiting time and
 /// weight.
@@ -205,12 +203,11 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let known: &[&str] = if federated { &silos::HEAD } else { &["joined at", "counted"] };
     let head: Vec<&str> =
         ["member"].iter().chain(known).chain(&["held out", "", "tokens", "name"]).copied().collect();
-    output.text(&columns(&head));
-    rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
+    let cells = || rows.iter().map(Row::cells).chain(former.iter().map(|one| one.cells(head.len())));
+    output.text(&table(1, &head, cells()));
+    rows.iter().for_each(|row| output.object(row));
     // Programs count the objects of the present members, so these are in the JSON only on request.
-    for one in former.iter().filter(|_| options.former || !output.is_json()) {
-        output.result(one, || columns(one.cells(head.len())));
-    }
+    former.iter().filter(|_| options.former).for_each(|one| output.object(one));
     let first = ChainReader::open(&folder, charter.session)?.next().and_then(Result::ok);
     if let Some(first) = first.filter(|first| federated && first.after_gap) {
         output.note(&format!(
@@ -239,8 +236,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         output.text(&format!("Follower: {key}"));
     }
     if let Some(path) = &options.page {
-        let cells = rows.iter().map(Row::cells).chain(former.iter().map(|one| one.cells(head.len())));
-        let cells = cells.map(|cells| cells.into_iter().map(Cell::new));
+        let cells = cells().map(|cells| cells.into_iter().map(Cell::new));
         let name = &charter.manifest.name;
         let about = format!(
             "Height {}, {} tokens. {}",

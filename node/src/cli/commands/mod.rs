@@ -1,42 +1,42 @@
 //! The subcommands. Each file holds a command's arguments, help, implementation and tests.
 
 pub(crate) mod accept;
-pub mod audit;
-pub mod bench;
+pub(crate) mod audit;
+pub(crate) mod bench;
 pub(crate) mod change;
-pub mod chat;
+pub(crate) mod chat;
 pub(crate) mod dashboard;
 pub(crate) mod devices;
 pub(crate) mod doctor;
-pub mod eval;
-pub mod export;
-pub mod guests;
-pub mod history;
-pub mod identity;
-pub mod import;
+pub(crate) mod eval;
+pub(crate) mod export;
+pub(crate) mod guests;
+pub(crate) mod history;
+pub(crate) mod identity;
+pub(crate) mod import;
 pub(crate) mod invitations;
-pub mod join;
+pub(crate) mod join;
 pub(crate) mod list;
-pub mod manuals;
-pub mod members;
-pub mod new;
+pub(crate) mod manuals;
+pub(crate) mod members;
+pub(crate) mod new;
 mod open_sessions;
-pub mod peer;
+pub(crate) mod peer;
 pub(crate) mod place;
-pub mod plan;
-pub mod predict;
-pub mod preview;
+pub(crate) mod plan;
+pub(crate) mod predict;
+pub(crate) mod preview;
 pub(crate) mod remove;
 mod replying;
-pub mod run;
-pub mod sample;
+pub(crate) mod run;
+pub(crate) mod sample;
 pub(crate) mod service;
-pub mod sessions;
+pub(crate) mod sessions;
 pub(crate) mod set;
 pub(crate) mod status;
 pub(crate) mod stop;
 pub(crate) mod summarize;
-pub mod verify;
+pub(crate) mod verify;
 
 use clap::Args;
 
@@ -44,7 +44,7 @@ use crate::states::earlier::Earlier;
 
 /// Selects the session whose stored state a command reads.
 #[derive(Debug, Clone, Default, Args)]
-pub struct StateArgument {
+pub(crate) struct StateArgument {
     /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: Option<String>,
 }

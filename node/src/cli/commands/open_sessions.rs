@@ -14,9 +14,10 @@ use tokio::time::timeout;
 
 use crate::daemon::addresses;
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
 use driftless_network::control::{Control, ControlConfig, ControlEvent, Proxy};
 use driftless_network::directory::{self, DIRECTORY, Listed};
+use driftless_protocol::basics::quantity::bytes;
 
 /// Timeout for connecting to the bootstrap node.
 const ANSWER: Duration = Duration::from_secs(15);

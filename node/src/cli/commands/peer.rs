@@ -22,7 +22,7 @@ use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::device::{Compute, Device};
 use driftless_runtime::engine::thread::slow_down;
-use driftless_runtime::session::node::{Node, SessionFiles, SessionOptions};
+use driftless_runtime::session::node::{self, Node, SessionFiles, SessionOptions};
 use driftless_runtime::store::{SessionFolder, StoreError};
 
 /// Time allowed for a graceful shutdown after the parent process has gone.
@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// Options of the hidden peer of `demo`.
 #[derive(Debug, Clone, Args)]
-pub struct PeerArguments {
+pub(crate) struct Options {
     /// The session's signed manifest.
     #[arg(long)]
     pub manifest: PathBuf,
@@ -58,7 +58,7 @@ pub struct PeerArguments {
 }
 
 /// Runs until the session ends, or standard input does.
-pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     let (mut instructions, gone) = listen();
     slow_down(Duration::from_micros(options.least_step));
     let tiles = Some(dir.join("tiles.json"));
@@ -67,7 +67,7 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
     let invitation =
         Invitation::from_text(&super::join::read_invitation(&options.invitation.to_string_lossy())?)?;
     let manifest = read_manifest(&options.manifest)?;
-    let mut foreground = Foreground::start(&config, None, output).await?;
+    let mut foreground = Foreground::start(&config, output).await?;
     let session = manifest.id();
     let folder = foreground.node().folder().session(session);
     if !folder.exists() {
@@ -144,7 +144,7 @@ async fn create_folder(
     folder: SessionFolder,
 ) -> Result<(), CommandError> {
     let made = tokio::task::spawn_blocking(move || {
-        node.found(&manifest, &SessionFiles { data, ..SessionFiles::default() })
+        node::create_folder(node.folder(), &manifest, &SessionFiles { data, ..SessionFiles::default() })
     });
     made.await.map_err(|error| CommandError::Failed(format!("{}: {error}", folder.path().display())))??;
     Ok(())

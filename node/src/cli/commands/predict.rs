@@ -19,9 +19,6 @@ use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::predictor::Predictor;
 
-#[doc(hidden)]
-pub use crate::cli::released::PredictArguments;
-
 /// Run a session's latest model on a table, and write each row with its prediction.
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Example: driftless predict ward new.csv --out predictions.csv")]
@@ -62,7 +59,7 @@ fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandE
         false,
         output,
     )?;
-    let (schema, sheet) = (&reader.schema, Sheet::open_as(&options.file, &reader.reading)?);
+    let (schema, sheet) = (&reader.schema, Sheet::open(&options.file, &reader.reading)?);
     let encoder = Encoder::new(&sheet, schema)?;
     let name = &schema.label.name;
     let mut names = sheet.names().to_vec();

@@ -32,7 +32,7 @@ const OTHER_CONTEXT: usize = 2048;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless preview --from smollm2/ --data chats.jsonl")]
 #[non_exhaustive]
-pub struct PreviewArguments {
+pub(crate) struct Options {
     /// The pretrained model, as for `new`. Its weights are not read.
     #[arg(long, value_name = "MODEL")]
     pub from: PathBuf,
@@ -92,12 +92,7 @@ struct Model {
     context: usize,
 }
 
-fn model_of(
-    options: &PreviewArguments,
-    folder: &Path,
-    scratch: &Path,
-    output: Output,
-) -> Result<Model, CommandError> {
+fn model_of(options: &Options, folder: &Path, scratch: &Path, output: Output) -> Result<Model, CommandError> {
     let context = match (huggingface::read_shape(folder), options.context) {
         (Err(HuggingFaceError::Unsupported { .. }), given) => given.unwrap_or(OTHER_CONTEXT),
         (shape, None) => shape?.text().map_or(0, |text| text.context),
@@ -114,7 +109,7 @@ fn model_of(
     Ok(Model { context, tokenizer, companions })
 }
 
-pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<(), CommandError> {
     let scratch =
         tempfile::tempdir().map_err(|source| CommandError::File { path: std::env::temp_dir(), source })?;
     let (folder, data) =

@@ -9,8 +9,9 @@ use super::sessions::harm_of_leaving;
 use crate::daemon::dashboard;
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
 use crate::terminal::prompt;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline;
 use driftless_runtime::privacy;
 use driftless_runtime::store::size::folder_size;
@@ -21,7 +22,7 @@ use driftless_runtime::store::{Folder, SessionFolder};
 /// The privacy budget and the audit log of a private session are kept, so that joining again cannot spend the budget twice.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless remove plays --yes")]
-pub struct RemoveArguments {
+pub(crate) struct Options {
     /// The session's name or a prefix of its id.
     session: String,
     /// Do not ask. Scripts must pass this.
@@ -29,7 +30,7 @@ pub struct RemoveArguments {
     yes: bool,
 }
 
-pub(crate) async fn run(options: &RemoveArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     let session = offline::pick(&folder, Some(&options.session))?;
     let (id, manifest) = (session.prefix().unwrap_or_default(), session.manifest().ok());

@@ -151,7 +151,7 @@ fn repeated(folder: &Folder, invitation: &Invitation, options: &Options, stun: O
         let at = words
             .iter()
             .position(|word| *word == options.invitation)
-            .filter(|_| options.network.proxy.is_none())?;
+            .filter(|_| options.network.remembered.proxy.is_none())?;
         if !std::path::Path::new(&options.invitation).is_file() {
             // An invitation is too long and too secret for a printed command.
             let file = format!("invitation-{}", short(invitation.session));

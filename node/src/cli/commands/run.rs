@@ -5,15 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::flags::NodeFlags;
-use crate::daemon;
-use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::resume::{self, Resumption};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_runtime::offline;
 use driftless_runtime::store::Folder;
-
-#[doc(hidden)]
-pub use crate::cli::released::RunArguments;
 
 /// Resume the sessions in the data folder.
 #[derive(Debug, Clone, Default, Args)]
@@ -49,8 +45,5 @@ pub(crate) async fn run(
         let sessions = chosen.map_or_else(|| folder.sessions(), |session| Ok(vec![session]))?;
         sessions.iter().try_for_each(|session| network.keep_tensorboard(session))?;
     }
-    let (SettingsWithProxy { settings, proxy, stun, engine }, json) = (typed, output.is_json());
-    let options =
-        daemon::Options { settings, session, wait, keep_serving, json, proxy, stun, engine, folder_moved };
-    daemon::run(dir, options, std::future::pending()).await
+    resume::run(dir, typed, Resumption { session, wait, keep_serving, folder_moved }, output).await
 }

@@ -15,9 +15,6 @@ use crate::inference::generation::{
 use crate::states::earlier::state_at;
 use crate::terminal::output::Output;
 
-#[doc(hidden)]
-pub use crate::cli::released::SampleArguments;
-
 /// Generate text with a session's latest model.
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Example: driftless sample --prompt \"ROMEO:\" --length 200")]

@@ -19,7 +19,7 @@ use crate::terminal::output::Output;
 /// sessions of the data folder, and takes over those of `join` and `new`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless service install")]
-pub struct ServiceArguments {
+pub(crate) struct Options {
     /// What to do.
     action: Action,
 }
@@ -175,7 +175,7 @@ fn execute(words: &[String]) -> Result<(), CommandError> {
     )))
 }
 
-pub(crate) async fn run(options: &ServiceArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let service = Service::of_this_system(dir)?;
     let was_running = OtherNode::find(dir).await.is_some();
     let (installed, text) = match options.action {

@@ -19,7 +19,7 @@ use driftless_runtime::store::{Folder, FolderLock, SessionFolder};
 
 /// Selects a running session.
 #[derive(Debug, Clone, Default, Args)]
-pub struct SessionArgument {
+pub(crate) struct SessionArgument {
     /// The session's name or a prefix of its id [default: the only session; for status, pause, resume and stop, all
     /// sessions].
     pub session: Option<String>,
@@ -37,7 +37,7 @@ pub(crate) struct PauseOptions {
 /// Resume training after `pause`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless resume\n  driftless resume plays --vote")]
-pub struct ResumeArguments {
+pub(crate) struct ResumeOptions {
     /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
@@ -49,7 +49,7 @@ pub struct ResumeArguments {
 
 /// Options of `finish` and `leave`.
 #[derive(Debug, Clone, Args)]
-pub struct EndArguments {
+pub(crate) struct EndOptions {
     /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
@@ -68,10 +68,10 @@ pub struct EndArguments {
 /// without it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless reset plays --yes")]
-pub struct ResetArguments {
+pub(crate) struct ResetOptions {
     /// The session, and the confirmation.
     #[command(flatten)]
-    pub end: EndArguments,
+    pub end: EndOptions,
     /// The keys of the new voters, as `driftless identity` prints them. Use this if some peers are reachable
     /// but never vote.
     #[arg(long = "voters", alias = "seats", value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
@@ -131,8 +131,8 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
 }
 
 /// Asks the owner's node to reset the committee.
-pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) -> Result<(), CommandError> {
-    let ResetArguments { end, seats } = options;
+pub(crate) async fn reset(dir: &Path, options: &ResetOptions, output: Output) -> Result<(), CommandError> {
+    let ResetOptions { end, seats } = options;
     if !end.yes {
         return Err(CommandError::Usage(
             "a reset makes the peers that are reachable now, or those given with --voters, the new voters. \
@@ -141,7 +141,7 @@ pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) 
                 .into(),
         ));
     }
-    let question = about(Verb::Reset, &end.which).meant(true).seating(seats.clone());
+    let question = Question { yes: true, seats: seats.clone(), ..about(Verb::Reset, &end.which) };
     send_request(dir, question, output).await
 }
 
@@ -149,14 +149,14 @@ pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) 
 pub(crate) async fn end(
     dir: &Path,
     verb: Verb,
-    options: &EndArguments,
+    options: &EndOptions,
     output: Output,
 ) -> Result<(), CommandError> {
-    send_request(dir, about(verb, &options.which).meant(options.yes), output).await
+    send_request(dir, Question { yes: options.yes, ..about(verb, &options.which) }, output).await
 }
 
 /// Leaves a session. Without a running node the other members are not notified, but `run` will not resume it.
-pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn leave(dir: &Path, options: &EndOptions, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     match end(dir, Verb::Leave, options, output).await {
         Err(CommandError::Failed(_)) => {}

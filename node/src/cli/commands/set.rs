@@ -7,9 +7,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::daemon::limits::{Guard, Limits, Sensors};
-use crate::daemon::local_socket::{AskError, Question, ask};
+use crate::daemon::local_socket::{AskError, Question, Verb, ask};
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::gpu_driver;
 use driftless_runtime::store::Folder;
 
@@ -21,7 +22,7 @@ use driftless_runtime::store::Folder;
     after_help = "Examples:\n  driftless set --up 2Mbit --hours 22-7\n  driftless set --monthly 100GB --not-on-battery\n  \
                         driftless set --hours always\n  driftless set"
 )]
-pub struct SetArguments {
+pub(crate) struct Options {
     #[command(flatten)]
     changes: Limits,
     /// Try the GPU again at the next start, after a crash of its driver.
@@ -29,7 +30,7 @@ pub struct SetArguments {
     retry_gpu: bool,
 }
 
-pub(crate) async fn run(options: &SetArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let (folder, changes) = (Folder::create(dir)?, &options.changes);
     if options.retry_gpu {
         let had_crashed = gpu_driver::forget_crash(&folder)
@@ -40,7 +41,12 @@ pub(crate) async fn run(options: &SetArguments, dir: &Path, output: Output) -> R
         });
     }
     let now = || chrono::Local::now().naive_local();
-    let answer = match ask(&folder, Question::set(changes.clone())).await {
+    let answer = match ask(
+        &folder,
+        Question { limits: Some(changes.clone()), ..Question::new(Verb::Set, None) },
+    )
+    .await
+    {
         Err(AskError::NotRunning { .. }) => {
             // A node that is starting would miss the change.
             let _lock = folder.lock()?;

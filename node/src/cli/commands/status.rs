@@ -15,7 +15,8 @@ use crate::daemon::saved::has_left;
 use crate::daemon::summary::{Finish, Summary, model_commands};
 use crate::error::CommandError;
 use crate::terminal::hints::with_dir;
-use crate::terminal::output::{Output, bytes, duration};
+use crate::terminal::output::{Output, duration};
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline;
 use driftless_runtime::session::wait::{Matter, Wait};
 use driftless_runtime::store::{Folder, SessionFolder};
@@ -123,7 +124,7 @@ fn state_lines(object: &Object, finish: Option<Finish>) -> Vec<String> {
     std::iter::once(format!("  state    {state}")).chain(advice).collect()
 }
 
-/// The progress of a session that has not finished. A node of an earlier release gives no `summary`.
+/// The progress of a session that has not finished.
 fn training_lines(object: &Object, summary: Option<&Summary>) -> Vec<String> {
     let number = |name: &str| field(object, name).unwrap_or(0.0_f64);
     let goal = field::<u64>(object, "stop_at").map_or(String::new(), |goal| format!(" of {goal}"));
@@ -140,20 +141,7 @@ fn training_lines(object: &Object, summary: Option<&Summary>) -> Vec<String> {
             number("tokens_per_second")
         ),
     ];
-    match summary {
-        Some(summary) => lines.extend(summary.outcome_lines()),
-        None => {
-            lines.extend(
-                field::<f64>(object, "validation_loss")
-                    .map(|loss| format!("  model    validation loss {loss:.3}")),
-            );
-            lines.push(format!(
-                "  my share {:.1}%, {} tokens",
-                100.0 * number("own_share"),
-                number("own_tokens")
-            ));
-        }
-    }
+    lines.extend(summary.iter().flat_map(|summary| summary.outcome_lines()));
     lines
 }
 

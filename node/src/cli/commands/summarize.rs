@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_output::{Inputs, OutputFile};
 use driftless_protocol::agreed::manifest::{Gaps, Kind};
-use driftless_tables::{Choices, Described, LeftOut, SchemaOptions, Summary, describe_as, merge};
+use driftless_tables::{Described, LeftOut, SchemaOptions, Summary, describe, merge};
 use serde::Serialize;
 use serde_json::json;
 
@@ -87,7 +87,7 @@ pub(crate) struct SummarizeOptions {
 /// Merge the sites' summaries into a schema for `new --schema`, and report where the sites differ.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless schema north.toml south.toml east.toml --out schema.toml")]
-pub(crate) struct SchemaArguments {
+pub(crate) struct MergeOptions {
     /// One file of `driftless summarize` from each site.
     #[arg(required = true, value_name = "SUMMARY")]
     summaries: Vec<PathBuf>,
@@ -105,7 +105,7 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
     });
     let mut budget = terms.map(|terms| Budget::new(terms, Unit::Record));
     let Some(out) = options.out.as_ref().filter(|_| !options.preview) else {
-        let (summary, lines) = describe(options, budget.as_mut())?;
+        let (summary, lines) = summary_of(options, budget.as_mut())?;
         lines.iter().for_each(|line| output.note(line));
         output.result(&json!({ "event": "previewed", "summary": summary }), || {
             "this is a preview for this site alone: nothing was written or charged".into()
@@ -119,7 +119,7 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
     if budget.is_none() && !options.no_privacy_budget {
         Stated::read(&folder).and_then(Stated::check_none).map_err(no_privacy)?;
     }
-    let (summary, mut lines) = describe(options, budget.as_mut())?;
+    let (summary, mut lines) = summary_of(options, budget.as_mut())?;
     let share = summaries::record(&folder, &Written::new(&summary.schema, &options.data, out, budget), terms)
         .map_err(no_privacy)?;
     lines.extend(budget.map(|budget| {
@@ -146,25 +146,28 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
 }
 
 /// The summary, and what to tell the user. With a `budget` it has noise, whose cost is noted there.
-fn describe(
+fn summary_of(
     options: &SummarizeOptions,
     budget: Option<&mut Budget>,
 ) -> Result<(Summary, Vec<String>), CommandError> {
     let SummarizeOptions { data, label, classes, ignore, categorical, numeric, group, .. } = options.clone();
     let settings = options.files.settings();
     let (gaps, outputs) = (settings.missing.unwrap_or(Gaps::Filled), options.regression.then_some(1));
-    let wishes = SchemaOptions { label, classes, gaps, outputs, ..SchemaOptions::default() };
-    let choices = Choices {
+    let wanted = SchemaOptions {
+        label,
+        classes,
+        gaps,
+        outputs,
         ignored: ignore,
         categorical,
         numeric,
         group,
         private: true,
         is_summary: true,
-        ..Choices::default()
+        ..SchemaOptions::default()
     };
     let reading = settings.reading();
-    let (mut described, mut advice) = describe_as(&data, &wishes, &choices, &reading)?;
+    let (mut described, mut advice) = describe(&data, &wanted, &reading)?;
     let (mut quantiles, noise) = (BTreeMap::new(), budget.is_some());
     match budget {
         None => quantiles = schema::quantiles(&data, &described.schema, &reading)?,
@@ -182,11 +185,11 @@ fn describe(
 }
 
 pub(crate) fn merge_summaries(
-    options: &SchemaArguments,
+    options: &MergeOptions,
     dir: Option<PathBuf>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let SchemaArguments { summaries, out } = options;
+    let MergeOptions { summaries, out } = options;
     let read = |path: &PathBuf| Ok((path.display().to_string(), schema::read_toml(path)?));
     let sites: Vec<(String, Summary)> = summaries.iter().map(read).collect::<Result<_, CommandError>>()?;
     let (schema, differences) = merge(&sites).map_err(CommandError::Failed)?;

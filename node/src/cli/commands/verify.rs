@@ -9,10 +9,11 @@ use driftless_protocol::agreed::block::Height;
 use serde_json::json;
 
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
 use crate::terminal::verification::with_progress;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline;
-use driftless_runtime::offline::verify::{FoundedOn, Verified, verify_with_changes};
+use driftless_runtime::offline::verify::{FoundedOn, Verified, verify};
 use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
@@ -24,7 +25,7 @@ use driftless_runtime::store::{Folder, SessionFolder};
 /// a problem is found.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless verify plays --replay\n  driftless verify D --json")]
-pub struct VerifyArguments {
+pub(crate) struct Options {
     /// The session's name or a prefix of its id, or the path of a data folder, a session folder or a `demo
     /// --dir` folder.
     pub session: Option<String>,
@@ -35,7 +36,7 @@ pub struct VerifyArguments {
 }
 
 /// Verifies one session, or all peers of a demo.
-pub(crate) fn run(options: &VerifyArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let path = options.session.as_deref();
     let peers = peers_of(path.map_or(dir, Path::new))?;
     let folders = match peers.is_empty() {
@@ -93,8 +94,7 @@ fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Verified, CommandError> {
-    let (verified, changes) =
-        with_progress(output, |on_progress| verify_with_changes(folder, replay, on_progress))?;
+    let verified = with_progress(output, |on_progress| verify(folder, replay, on_progress))?;
     for problem in &verified.problems {
         output.object(&json!({
             "event": "problem",
@@ -105,7 +105,7 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
         }));
         output.text(&format!("PROBLEM {problem}"));
     }
-    let listed = changes.iter().map(|(height, change)| {
+    let listed = verified.changes.iter().map(|(height, change)| {
         let mut object = json!(change);
         object["height"] = (*height).into();
         object
@@ -132,7 +132,8 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
         "problems": verified.problems.len(),
         "changes": listed.collect::<Vec<_>>(),
     });
-    let changes = changes.iter().map(|(height, change)| format!("\n  after height {height}, {change}"));
+    let changes =
+        verified.changes.iter().map(|(height, change)| format!("\n  after height {height}, {change}"));
     output.result(&object, || text_of(folder, &verified) + &changes.collect::<String>());
     Ok(verified)
 }

@@ -12,7 +12,7 @@ const TAIL_BYTES: u64 = 16 << 10;
 
 /// How a peer's process is started.
 #[derive(Debug, Clone)]
-pub struct ChildSpec {
+pub(crate) struct ChildSpec {
     /// This program.
     pub program: PathBuf,
     /// The peer's data folder.
@@ -23,12 +23,12 @@ pub struct ChildSpec {
 
 impl ChildSpec {
     /// Where the child's standard error goes.
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.dir.join("log")
     }
 
     /// The end of the child's log.
-    pub fn log_tail(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         tail(&self.log()).unwrap_or_else(|error| format!("{}: {error}", self.log().display()))
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use driftless_compute::Example;
 use driftless_protocol::agreed::manifest::{Gaps, Manifest, Preset, Schema};
 use driftless_protocol::model::Model;
-use driftless_tables::{Choices, Profile, Reading, Scaling, TableError, Wishes, describe_as};
+use driftless_tables::{Profile, Reading, Scaling, SchemaOptions, TableError, describe};
 
 use super::Options;
 use super::setup::write;
@@ -50,13 +50,13 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
 
 /// The demo has no options for columns, so it fills missing values.
 fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
-    let wishes = Wishes {
+    let wishes = SchemaOptions {
         gaps: Gaps::Filled,
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
-        ..Wishes::default()
+        ..SchemaOptions::default()
     };
-    let (described, _) = describe_as(&options.data, &wishes, &Choices::default(), &Reading::default())?;
+    let (described, _) = describe(&options.data, &wishes, &Reading::default())?;
     let notes = Profile::read(&options.data, &described.schema, &Reading::default(), true)?.notes();
     schema::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
     Ok(described.schema)
@@ -69,6 +69,7 @@ fn bundled_table(example: Example, model: Model) -> Result<Schema, CommandError>
     let path: PathBuf = folder.path().join(example.name);
     write(&path, example.bytes)?;
     let scaling = if matches!(model, Model::Logistic(_)) { Scaling::Largest } else { Scaling::Alike };
-    let wishes = Wishes { outputs: Wanted::Whole(model).outputs(), scaling, ..Wishes::default() };
-    Ok(describe_as(&[path], &wishes, &Choices::default(), &Reading::default())?.0.schema)
+    let wishes =
+        SchemaOptions { outputs: Wanted::Whole(model).outputs(), scaling, ..SchemaOptions::default() };
+    Ok(describe(&[path], &wishes, &Reading::default())?.0.schema)
 }

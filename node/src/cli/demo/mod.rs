@@ -45,13 +45,14 @@ use serde_json::json;
 
 use crate::creation::config::{Overrides, deadline_for, tokens_of_slots};
 use crate::creation::source::preset::FixedPreset;
-use crate::daemon::settings::{cores, threads};
+use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::inference::generation::write_text;
 use crate::terminal::hints::quoted;
 use crate::terminal::output::Output;
 use crate::terminal::signals::Signals;
 use driftless_runtime::engine::device::Device;
+use driftless_runtime::engine::device::cores;
 use driftless_runtime::offline::silos::{Silo, silos as silos_of};
 use driftless_runtime::offline::verify;
 use driftless_runtime::offline::{self, Offline};
@@ -61,10 +62,7 @@ use summary::{Summary, losses_differ};
 use table::Table;
 use totals::Totals;
 
-#[doc(hidden)]
-pub use crate::cli::released::{DemoArguments, run_demo as run};
-
-pub use slot::run as bench_slot;
+pub(super) use slot::run as bench_slot;
 
 /// Run a real training session with several peer processes on this machine.
 #[derive(Debug, Clone, Default, Args)]

@@ -59,7 +59,7 @@ struct Process {
 }
 
 /// The peers of a demo.
-pub struct Processes {
+pub(crate) struct Processes {
     processes: Vec<Process>,
     invitation: Invitation,
     invitation_path: std::path::PathBuf,
@@ -77,7 +77,7 @@ pub struct Processes {
 
 impl Processes {
     /// Prepares the processes without starting them.
-    pub fn new(stage: Stage, table: Table, output: Output, signals: Signals) -> Processes {
+    pub(crate) fn new(stage: Stage, table: Table, output: Output, signals: Signals) -> Processes {
         let process = |spec| Process {
             spec,
             child: None,
@@ -105,7 +105,7 @@ impl Processes {
     }
 
     /// Starts all peers and returns the totals once all have exited. Must run on the main thread.
-    pub async fn run(mut self) -> Result<Totals, CommandError> {
+    pub(crate) async fn run(mut self) -> Result<Totals, CommandError> {
         for index in 0..self.processes.len() {
             self.start(index)?;
         }

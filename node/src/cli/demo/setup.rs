@@ -28,7 +28,7 @@ use driftless_tables::preparation::{Reads, plain};
 
 /// What a demo runs.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// Number of peers.
     pub peers: usize,
     /// Whether this is a federated demo, in which each peer has its own data and the first coordinates.
@@ -51,7 +51,7 @@ pub struct Plan {
 
 /// A demo that is ready to start.
 #[derive(Debug)]
-pub struct Stage {
+pub(crate) struct Stage {
     /// How each peer is started.
     pub children: Vec<ChildSpec>,
     /// The invitation; addresses come later.
@@ -63,7 +63,7 @@ pub struct Stage {
 }
 
 /// Makes folders, keys, manifest and invitation in `dir`.
-pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
+pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     if dir.join("peer-0").exists() {
         return Err(CommandError::Failed(format!(
             "{} contains an earlier demo; choose another --dir or remove it. To try the model that it \
@@ -167,6 +167,6 @@ fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 /// Writes a file atomically.
-pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     files::write(path, bytes, &Inputs::default())
 }

@@ -12,14 +12,14 @@ const FASTEST: Duration = Duration::from_millis(5);
 const SPREAD: u32 = 8;
 
 /// The step time of each site, fastest first.
-pub fn step_times(silos: usize) -> impl Iterator<Item = Duration> {
+pub(crate) fn step_times(silos: usize) -> impl Iterator<Item = Duration> {
     let last = silos.saturating_sub(1).max(1) as f64;
     // Each is slower than the one before by the same factor.
     (0..silos).map(move |silo| FASTEST.mul_f64(f64::from(SPREAD).powf(silo as f64 / last)))
 }
 
 /// One file per site: the given files, or a round-robin split of the built-in dataset.
-pub fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+pub(crate) fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if !plan.data.is_empty() {
         return match plan.data.len() == plan.peers {
             true => Ok(plan.data.clone()),

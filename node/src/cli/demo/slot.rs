@@ -18,13 +18,14 @@ use super::setup::{self, Plan};
 use super::table::Table;
 use super::totals::{Peer, Totals};
 use super::{Workspace, summary};
-use crate::cli::commands::bench::BenchSlotArguments;
+use crate::cli::commands::bench::BenchSlotOptions;
 use crate::creation::source::preset::FixedPreset;
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
 use crate::terminal::signals::Signals;
 use driftless_network::blobs::bench::median;
 use driftless_network::disk_use::DiskUse;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::device::Device;
 
 /// Slots before the first measured one.
@@ -57,7 +58,7 @@ struct SlotReport {
 }
 
 /// Measures slots.
-pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &BenchSlotOptions, output: Output) -> Result<(), CommandError> {
     let plan = plan(options)?;
     let workspace = Workspace::new(None)?;
     let stage = setup::prepare(&plan, workspace.path())?;
@@ -92,7 +93,7 @@ pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), Com
     Ok(())
 }
 
-fn plan(options: &BenchSlotArguments) -> Result<Plan, CommandError> {
+fn plan(options: &BenchSlotOptions) -> Result<Plan, CommandError> {
     let preset = Manifest::preset("gpt:tiny").map_err(|error| CommandError::Failed(error.to_string()))?;
     let mut method = preset.method;
     if let Method::StreamingDiLoCo(method) = &mut method {

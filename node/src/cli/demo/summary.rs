@@ -7,12 +7,14 @@ use driftless_protocol::{Hash, PeerKey};
 use serde::Serialize;
 
 use super::totals::{Peer, Totals};
-use crate::terminal::output::{bytes, columns, duration};
+use crate::terminal::output::duration;
+use driftless_output::table;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline::silos::{self, Silo};
 
 /// The last object of `demo --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     event: &'static str,
     /// Nats per predicted byte or token of the final outer parameters.
     pub validation_loss: Option<f64>,
@@ -47,7 +49,7 @@ pub struct Summary {
 
 /// One peer at the end.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct PeerSummary {
+pub(crate) struct PeerSummary {
     /// Its data folder.
     pub dir: PathBuf,
     /// The digest of its last state.
@@ -69,7 +71,7 @@ pub struct PeerSummary {
 impl Summary {
     /// Summarizes the reported events. `dirs` are the peers' folders, and `silos` the per-site statistics
     /// from the chain.
-    pub fn of(totals: &Totals, dirs: &[PathBuf], silos: &BTreeMap<PeerKey, Silo>) -> Summary {
+    pub(crate) fn of(totals: &Totals, dirs: &[PathBuf], silos: &BTreeMap<PeerKey, Silo>) -> Summary {
         let facts = totals.facts;
         let others = facts.peers.saturating_sub(1) as u64;
         let sent: u64 = totals.peers.iter().map(Peer::bytes_sent).sum();
@@ -107,7 +109,7 @@ impl Summary {
     }
 
     /// The summary as text.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut lines = Vec::new();
         let digest = self.peers.first().and_then(|peer| peer.digest).map_or(String::new(), |d| d.short());
         lines.push(match &self.difference {
@@ -147,14 +149,14 @@ impl Summary {
         let line = |(index, peer): (usize, &PeerSummary)| {
             let silo = peer.silo.as_ref()?;
             let right = peer.accuracy.map_or("-".into(), |share| format!("{:.1}%", 100.0 * share));
-            Some(columns([index.to_string()].into_iter().chain(silos::cells(silo)).chain([right])))
+            Some([&[index.to_string()][..], &silos::cells(silo), &[right]].concat())
         };
-        let lines: Vec<String> = self.peers.iter().enumerate().filter_map(line).collect();
+        let rows: Vec<Vec<String>> = self.peers.iter().enumerate().filter_map(line).collect();
         let worst = self.peers.iter().filter_map(|peer| peer.accuracy).min_by(f64::total_cmp);
         let worst = worst.map(|share| format!("The lowest accuracy at any site is {:.1}%.", 100.0 * share));
-        let head = (!lines.is_empty())
-            .then(|| format!("\n{}", columns(["site"].iter().chain(&silos::HEAD).chain(&["acc."]))));
-        head.into_iter().chain(lines).chain(worst).collect()
+        let head = ["site"].iter().chain(&silos::HEAD).chain(&["acc."]);
+        let sites = (!rows.is_empty()).then(|| format!("\n{}", table(0, head, rows)));
+        sites.into_iter().chain(worst).collect()
     }
 }
 
@@ -191,7 +193,7 @@ fn validation_loss(totals: &Totals) -> Option<f64> {
 }
 
 /// Whether peers computed different losses for the same state.
-pub fn losses_differ(totals: &Totals) -> bool {
+pub(crate) fn losses_differ(totals: &Totals) -> bool {
     let mut losses = totals.peers.iter().filter_map(|peer| peer.evaluated);
     losses.next().is_some_and(|first| losses.any(|other| other.0 == first.0 && other.1 != first.1))
 }

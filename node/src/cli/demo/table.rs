@@ -5,12 +5,13 @@ use std::cell::Cell;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::totals::{Facts, Peer, Totals};
-use crate::terminal::output::{Output, PLAIN_EVERY, bytes, is_verbose};
+use crate::terminal::output::{Output, PLAIN_EVERY, is_verbose};
 use crate::terminal::streams;
+use driftless_protocol::basics::quantity::bytes;
 
 /// Shows a demo's peers.
 #[derive(Debug)]
-pub struct Table {
+pub(crate) struct Table {
     output: Output,
     live: Option<Live>,
     /// Whether to print lines instead.
@@ -28,18 +29,18 @@ struct Live {
 
 impl Table {
     /// A table of `facts.peers` rows.
-    pub fn new(output: Output, facts: Facts) -> Table {
+    pub(crate) fn new(output: Output, facts: Facts) -> Table {
         let live = output.is_live().then(|| Live::new(facts));
         Table { output, plain: live.is_none() && !output.is_json(), live, printed: Cell::new(None) }
     }
 
     /// No table: only notes.
-    pub fn hidden() -> Table {
+    pub(crate) fn hidden() -> Table {
         Table { output: Output::new(false), live: None, plain: false, printed: Cell::new(None) }
     }
 
     /// Draws the totals.
-    pub fn draw(&self, totals: &Totals) {
+    pub(crate) fn draw(&self, totals: &Totals) {
         if !streams::terminal_is_behind() {
             self.redraw(totals);
         }
@@ -56,7 +57,7 @@ impl Table {
     }
 
     /// Reports a block that every peer has applied.
-    pub fn block(&self, totals: &Totals, height: u64, seconds: f64) {
+    pub(crate) fn block(&self, totals: &Totals, height: u64, seconds: f64) {
         let Some(block) = totals.heights.get(&height) else { return };
         let is_due = self.printed.get().is_none_or(|printed| seconds >= printed + PLAIN_EVERY.as_secs_f64());
         if !self.plain || !(is_due || is_verbose() || block.agreed().is_none()) {
@@ -75,7 +76,7 @@ impl Table {
     }
 
     /// A line above the table.
-    pub fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         match &self.live {
             // A drawing error must not end the demo.
             Some(live) => drop(live.all.println(driftless_output::printable(text))),
@@ -84,7 +85,7 @@ impl Table {
     }
 
     /// Leaves the last state of the table where it is.
-    pub fn finish(&mut self, totals: &Totals) {
+    pub(crate) fn finish(&mut self, totals: &Totals) {
         self.redraw(totals);
         if let Some(live) = self.live.take() {
             live.rows.iter().for_each(ProgressBar::abandon);
@@ -151,6 +152,6 @@ mod tests {
         let (header, row) = (header(), row_text(0, &totals.peers[0]));
         assert_eq!(header.find("digest"), row.rfind("  ").map(|at| at + 2), "{header}\n{row}");
         assert!(row.len() < 80, "{row}");
-        assert!(row.contains("1.23 MB") && row.contains("     7  "), "{row}");
+        assert!(row.contains("1.2 MB") && row.contains("     7  "), "{row}");
     }
 }

@@ -10,7 +10,8 @@ use super::client::{Client, Failure};
 use super::listing::{Entry, Listing};
 use super::name::{Name, is_relative};
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 
 pub(super) struct Snapshot<'a> {
     name: Name<'a>,

@@ -264,9 +264,7 @@ async fn sizes_are_checked_before_and_after_a_download() {
     let mock = Mock::start().await;
     let hub = mock.connection(PATIENT);
     let refusal = async |name| hub.dataset(dataset(name)).await.unwrap_err().to_string();
-    assert!(
-        refusal("owner/huge").await.contains("needs 1000000 TB") && !mock.requested().contains("resolve")
-    );
+    assert!(refusal("owner/huge").await.contains("needs 1.0 EB") && !mock.requested().contains("resolve"));
     for _ in 0..2 {
         assert!(refusal("owner/short").await.contains("it has 17 bytes, but the Hub lists 100"));
     }

@@ -39,7 +39,7 @@ impl FixedPreset {
             return Ok(config.draft(data, SessionFiles::default(), seed)?);
         };
         let samples =
-            tables::open_as(&request.data, &schema, &Reading::default(), seed, Repeats::Together)?.samples();
+            tables::open(&request.data, &schema, &Reading::default(), seed, Repeats::Together)?.samples();
         let rows = match request.sites.are_private {
             true => Rows::Houses(request.site_settings(samples)),
             false => table::shared(&request.data, None, samples)?,

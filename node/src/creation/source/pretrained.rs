@@ -19,8 +19,9 @@ use crate::creation::listing::list_file;
 use crate::creation::request::{Creator, Request};
 use crate::creation::tuning;
 use crate::error::CommandError;
-use crate::terminal::output::{Output, bytes};
-use driftless_runtime::engine::total_memory;
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
+use driftless_runtime::engine::memory;
 use driftless_runtime::session::node::SessionFiles;
 
 const COPIES: &str = "model-files.json";
@@ -86,7 +87,7 @@ impl Pretrained {
             let draft = tuned.draft(request.overrides)?;
             Ok::<_, CommandError>(planner::memory(&draft, request.peers.count(), 1))
         };
-        if let Some(total) = total_memory().filter(|_| will_run)
+        if let Some(total) = memory::total().filter(|_| will_run)
             && memory(asked.with_window(self.context.unwrap_or(1)))?.held() > total
         {
             let (needed, available) = (bytes(memory(asked)?.total()), bytes(total));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use driftless_tables::{
-    Choices, Described, LeftOut, Profile, Reading, Scaling, SchemaOptions, column_values, describe_as,
+    Described, LeftOut, Profile, Reading, Scaling, SchemaOptions, column_values, describe,
 };
 use serde::de::DeserializeOwned;
 
@@ -27,7 +27,7 @@ pub(crate) struct TableOptions {
     pub classes: Vec<String>,
     pub missing: Option<Gaps>,
     pub balance: bool,
-    pub choices: Choices,
+    pub choices: SchemaOptions,
     /// The creator's own sheet, names and values.
     pub files: TableSettings,
 }
@@ -85,9 +85,11 @@ pub(super) fn schema(
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
         balanced: table.balance,
+        private,
+        fills_question_marks: table.missing.is_none(),
+        ..table.choices.clone()
     };
-    let choices = Choices { private, fills_question_marks: table.missing.is_none(), ..table.choices.clone() };
-    let (mut described, mut advice) = describe_as(data, &options, &choices, &table.reading())?;
+    let (mut described, mut advice) = describe(data, &options, &table.reading())?;
     let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
         names = NOISY;

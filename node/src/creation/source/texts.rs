@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use driftless_compute::{DataError, LanguageShape};
 use driftless_protocol::agreed::manifest::HeldOut;
 use driftless_protocol::planner;
-use driftless_runtime::engine::total_memory;
+use driftless_runtime::engine::memory;
 use driftless_tables::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights};
@@ -66,7 +66,7 @@ fn for_all_sites(tuned: FineTuning, least: usize, request: &Request) -> usize {
     let fits = |window: &usize| {
         let needed = |draft| planner::memory(&draft, request.peers.count(), 1).total();
         let draft = tuned.with_window(*window).draft(request.overrides);
-        draft.is_ok_and(|draft| total_memory().is_none_or(|total| needed(draft) <= total / 2))
+        draft.is_ok_and(|draft| memory::total().is_none_or(|total| needed(draft) <= total / 2))
     };
     let halved = std::iter::successors(Some(tuned.shape.window), |window| Some(window / 2));
     halved.take_while(|window| *window > least).find(fits).unwrap_or(least)

@@ -33,7 +33,7 @@ use driftless_runtime::store::{self, SessionFolder};
 
 /// The creator's options for a session that continues from another.
 #[derive(Debug, Clone)]
-pub struct SuccessionOptions {
+pub(crate) struct SuccessionOptions {
     /// The new session's name.
     pub name: String,
     /// The model, if one was given; it must be the parent's.
@@ -58,7 +58,7 @@ pub struct SuccessionOptions {
 
 /// Why a session cannot be created from another.
 #[derive(Debug, thiserror::Error)]
-pub enum SuccessionError {
+pub(crate) enum SuccessionError {
     /// Its state cannot be read.
     #[error(transparent)]
     Offline(#[from] OfflineError),
@@ -130,7 +130,7 @@ pub enum SuccessionError {
 }
 
 /// The newest state of a session's folder, after everything in the folder was verified.
-pub fn read_parent(
+pub(crate) fn read_parent(
     folder: &SessionFolder,
     on_progress: &mut dyn FnMut(Step),
 ) -> Result<Offline, SuccessionError> {
@@ -147,7 +147,7 @@ pub fn read_parent(
 }
 
 /// Builds and signs the manifest of a session that continues from `parent`.
-pub fn create(
+pub(crate) fn create(
     parent: &Offline,
     options: &SuccessionOptions,
     creator: &Signer,

@@ -73,12 +73,12 @@ struct Pausing {
 
 async fn pause(State(api): State<Api>, Json(wanted): Json<Pausing>) -> Json<Value> {
     let verb = if wanted.paused { Verb::Pause } else { Verb::Resume };
-    reply(api.ask(Question::new(verb, Some(wanted.session)).going_offline(wanted.offline)).await)
+    reply(api.ask(Question { offline: wanted.offline, ..Question::new(verb, Some(wanted.session)) }).await)
 }
 
 async fn limits(State(api): State<Api>, Json(changes): Json<Value>) -> Json<Value> {
     reply(match serde_json::from_value::<Limits>(changes) {
-        Ok(changes) => api.ask(Question::set(changes)).await,
+        Ok(changes) => api.ask(Question { limits: Some(changes), ..Question::new(Verb::Set, None) }).await,
         Err(error) => Err(error.to_string()),
     })
 }

@@ -21,8 +21,8 @@ impl Foreground {
     /// Answers a request, now or later.
     pub(super) async fn serve(&mut self, request: Request) {
         match request.question.command {
-            Verb::Overview if let Some(changes) = request.question.reach.clone() => {
-                self.serve_reach(*changes, request).await
+            Verb::Reach => {
+                self.serve_reach(request.question.reach.clone().unwrap_or_default(), request).await
             }
             Verb::Overview => request.answer(Ok(vec![self.overview()])),
             Verb::Dashboard => request.answer(self.dashboard().map(|addresses| vec![addresses])),
@@ -267,7 +267,7 @@ impl Foreground {
         }
         let invitation = match (restrictions, group) {
             (None, None) => self.node.invitation(session, &status),
-            _ => self.node.invitation_for_group(
+            _ => self.node.restricted_invitation(
                 group.unwrap_or(1),
                 restrictions.unwrap_or_default(),
                 session,

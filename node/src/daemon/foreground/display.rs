@@ -10,8 +10,9 @@ use super::Foreground;
 use super::hosted::Hosted;
 use super::shown::state;
 use crate::terminal::log_file;
-use crate::terminal::output::{PLAIN_EVERY, bytes, duration, is_verbose};
+use crate::terminal::output::{PLAIN_EVERY, duration, is_verbose};
 use crate::terminal::report::{Line, Report};
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::session::wait::Matter;
 use driftless_runtime::store::validation::scores;
 

@@ -8,7 +8,8 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{Role, ShortenedPeriod, plan};
 
 use crate::creation::outlook::keep_details;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::store::Folder;
 use driftless_runtime::text::duration;
 

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::{Foreground, Opening};
 use crate::daemon::download::{download, inspect};
 use crate::daemon::local_socket::{Handover, Request, Verb};
-use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::daemon::settings::Settings;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
@@ -77,10 +77,8 @@ impl Foreground {
     }
 }
 
-fn settings_of(handover: &Handover) -> Result<SettingsWithProxy, CommandError> {
-    let settings: Settings =
-        toml::from_str(&handover.settings).map_err(|error| CommandError::Failed(error.to_string()))?;
-    Ok(SettingsWithProxy { engine: handover.engine, ..settings.into() })
+fn settings_of(handover: &Handover) -> Result<Settings, CommandError> {
+    toml::from_str(&handover.settings).map_err(|error| CommandError::Failed(error.to_string()))
 }
 
 /// Downloads a session, and returns the notes for the user.
@@ -91,7 +89,7 @@ async fn fetch(
     progress: &watch::Sender<Opening>,
     output: Output,
 ) -> Result<Value, CommandError> {
-    let (config, _) = settings_of(handover)?.resolve(node.folder().path().to_owned())?;
+    let config = settings_of(handover)?.resolve(node.folder().path().to_owned())?;
     let notes = Mutex::new(Vec::new());
     let note = |line: &str| notes.lock().unwrap_or_else(PoisonError::into_inner).push(line.to_owned());
     let reading = Reading { columns: &handover.columns, note: &note };

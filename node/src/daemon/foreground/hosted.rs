@@ -12,7 +12,7 @@ use super::shown::{Waits, state_label};
 use super::trend::{TREND, Trend};
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
-use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::settings::Settings;
 use crate::daemon::summary::{History, Summary};
 use crate::error::CommandError;
 use crate::pytorch::Trainer;
@@ -37,7 +37,7 @@ pub(super) struct Hosted {
     pub manifest: Manifest,
     pub folder: SessionFolder,
     /// The flags of this run, which override the stored ones.
-    pub typed: SettingsWithProxy,
+    pub typed: Settings,
     pub options: SessionOptions,
     /// The limit on disk writes, if the user has given one.
     pub writes_per_day: Option<u64>,
@@ -97,7 +97,7 @@ impl Hosted {
     pub(super) fn new(manifest: Manifest, options: SessionOptions, folder: &SessionFolder) -> Hosted {
         Hosted {
             id: short(manifest.id()),
-            typed: SettingsWithProxy::default(),
+            typed: Settings::default(),
             options,
             writes_per_day: None,
             uses_script: false,

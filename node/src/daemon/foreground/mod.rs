@@ -52,7 +52,6 @@ use crate::terminal::output::{Output, Progress, is_verbose};
 use crate::terminal::report::{Line, Report, ending_word};
 use crate::terminal::signals::Signals;
 use display::Repeats;
-use driftless_network::control::Proxy;
 use driftless_runtime::session::node::{Node, NodeError, SessionHandle, SessionStatus};
 use hosted::Hosted;
 
@@ -85,7 +84,6 @@ pub(crate) struct Foreground {
     /// What the next session's times count from, if its download has printed events.
     download_began: Option<Instant>,
     config: Config,
-    proxy: Option<Proxy>,
     /// While the node's sockets are closed: when that happened, or when opening them last failed.
     offline_since: Option<Instant>,
     connect_problem: Option<String>,
@@ -139,14 +137,10 @@ impl Drop for Foreground {
 
 impl Foreground {
     /// Starts the node: identity, sockets, local socket.
-    pub async fn start(
-        config: &Config,
-        proxy: Option<Proxy>,
-        output: Output,
-    ) -> Result<Foreground, CommandError> {
-        crate::daemon::reach::stun_server(config, proxy.is_some())?;
+    pub(crate) async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
+        crate::daemon::reach::stun_server(config)?;
         let signals = Signals::new()?;
-        let node = Node::start_behind(config.node.clone(), proxy.clone()).await?;
+        let node = Node::start(config.node.clone()).await?;
         let folder = node.folder().clone();
         if let Err(error) = log_file::start(folder.path()) {
             tracing::warn!(%error, "cannot write a log file");
@@ -168,7 +162,6 @@ impl Foreground {
             began: Instant::now(),
             download_began: None,
             config: config.clone(),
-            proxy,
             offline_since: None,
             connect_problem: None,
             sessions: BTreeMap::new(),
@@ -202,7 +195,7 @@ impl Foreground {
     }
 
     /// The node.
-    pub fn node(&self) -> &Node {
+    pub(crate) fn node(&self) -> &Node {
         &self.node
     }
 
@@ -212,7 +205,7 @@ impl Foreground {
     }
 
     /// Reports the node's listen addresses.
-    pub fn say_started(&self) {
+    pub(crate) fn say_started(&self) {
         let addresses = self.node.listen_addresses().iter().map(ToString::to_string).collect();
         let dir = self.node.folder().path().display().to_string();
         self.say(Line::new(Report::Started { key: self.node.key(), addresses, dir }));
@@ -242,7 +235,7 @@ impl Foreground {
     }
 
     /// Runs until all sessions have ended, or until `stop` resolves and they have shut down.
-    pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
+    pub(crate) async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.progress = Progress::panel(self.output);

@@ -8,8 +8,9 @@ use tokio::sync::watch;
 
 use super::Foreground;
 use crate::error::CommandError;
-use crate::terminal::output::{Progress, bytes, duration};
+use crate::terminal::output::{Progress, duration};
 use crate::terminal::report::{Line, Report, short};
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::preparation;
 use driftless_runtime::session::node::outage_note;
 
@@ -62,7 +63,7 @@ impl Download {
 
 impl Opening {
     /// A starting session with its name and current activity.
-    pub fn new(session: Hash, name: &str, what: &str) -> Opening {
+    pub(crate) fn new(session: Hash, name: &str, what: &str) -> Opening {
         Opening {
             session,
             name: name.into(),
@@ -78,7 +79,7 @@ impl Opening {
     }
 
     /// Updates the download progress.
-    pub fn arrived(&mut self, bytes: u64, length: u64) {
+    pub(crate) fn arrived(&mut self, bytes: u64, length: u64) {
         let first = Download { arrived: bytes, length, first: bytes, begun: Instant::now() };
         self.download.get_or_insert(first).arrived = bytes;
     }
@@ -114,7 +115,7 @@ impl Opening {
 
 impl Foreground {
     /// Records whether the user already knows why this peer only follows.
-    pub fn set_follow_reported(&mut self, reported: bool) {
+    pub(crate) fn set_follow_reported(&mut self, reported: bool) {
         self.follows = reported;
     }
 
@@ -127,7 +128,7 @@ impl Foreground {
     }
 
     /// Awaits a step that precedes the session, unless the user interrupts. `updates` carries its progress.
-    pub async fn before<T>(
+    pub(crate) async fn before<T>(
         &mut self,
         updates: watch::Receiver<Opening>,
         what: impl Future<Output = T>,

@@ -208,7 +208,7 @@ impl Foreground {
         overview["node"] = json!({
             "key": self.node.key(), "online": self.offline_since.is_none(), "problem": self.connect_problem,
             "connected": self.node.connected().len(), "bytes_sent": traffic.sent, "bytes_received": traffic.received,
-            "has_proxy": self.proxy.is_some(), "waits": self.waits, "stopping": self.stopping,
+            "has_proxy": self.config.node.proxy.is_some(), "waits": self.waits, "stopping": self.stopping,
         });
         overview
     }

@@ -10,7 +10,7 @@ use super::Foreground;
 use super::hosted::Hosted;
 use crate::daemon::local_socket::Request;
 use crate::daemon::reach::{self, Changes, Verdict};
-use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::daemon::settings::Settings;
 use crate::error::CommandError;
 use crate::terminal::hints::with_dir;
 use crate::terminal::report::short;
@@ -43,7 +43,7 @@ impl Foreground {
     /// Asks the router to open the ports, or closes them if they would publish a session. Call it before a session is served.
     pub(super) async fn update_port_mappings(&mut self) {
         if let Some(when) = reach::when_to_ask_router(self.node.folder(), &self.config) {
-            self.node.ask_router_when(when).await;
+            self.node.ask_router(when).await;
             // The port may be open again by the next report, with other sessions behind it.
             self.reaching.is_due |= self.reaching.known.is_open() && !self.node.router_answer().is_open();
         }
@@ -58,13 +58,11 @@ impl Foreground {
 
     fn verdict(&self, about: Option<Hash>) -> impl Future<Output = Verdict> + use<> {
         let (node, config) = (self.node.clone(), self.config.clone());
-        let (live, has_proxy) = (self.live(), self.proxy.is_some());
+        let live = self.live();
         // The node's start has checked the setting.
-        let stun = reach::stun_server(&config, has_proxy).ok().flatten();
+        let stun = reach::stun_server(&config).ok().flatten();
         let session = about.or(live.first().copied()).filter(|_| live.len() > 1).map(short);
-        async move {
-            Verdict { session, ..Verdict::new(node.exposure(stun).await, node.folder(), &config, has_proxy) }
-        }
+        async move { Verdict { session, ..Verdict::new(node.exposure(stun).await, node.folder(), &config) } }
     }
 
     /// Prints the verdict if it is due, or if a port has been opened or lost.
@@ -136,14 +134,13 @@ impl Foreground {
     fn change_network(&mut self, changes: Changes) -> Result<Vec<Vec<Multiaddr>>, CommandError> {
         let Changes { stun, bootstrap, publish } = changes;
         publish.then(|| reach::publish_all(self.node.folder())).transpose()?;
-        let settings = Settings { bootstrap, ..Settings::default() };
-        let typed = SettingsWithProxy { settings, stun, ..SettingsWithProxy::default() };
-        if typed == SettingsWithProxy::default() {
+        let typed = Settings { bootstrap, stun, ..Settings::default() };
+        if typed == Settings::default() {
             return Ok(Vec::new());
         }
-        let (config, _) = typed.resolve(self.config.node.dir.clone())?;
+        let config = typed.resolve(self.config.node.dir.clone())?;
         typed.remember_network(self.node.folder())?;
-        if typed.settings.bootstrap.is_empty() {
+        if typed.bootstrap.is_empty() {
             return Ok(Vec::new());
         }
         self.config.bootstrap.clone_from(&config.bootstrap);

@@ -17,12 +17,12 @@ pub(super) struct Waits {
 
 impl Waits {
     /// Starts with nothing reported, except possibly why this peer only follows.
-    pub fn new(follows: bool) -> Waits {
+    pub(crate) fn new(follows: bool) -> Waits {
         Waits { reported: None, follows }
     }
 
     /// The message to print, if any, given the current wait (`None` while training).
-    pub fn news(&mut self, wait: Option<&Wait>) -> Option<String> {
+    pub(crate) fn news(&mut self, wait: Option<&Wait>) -> Option<String> {
         let matter = wait.map(|wait| wait.matter);
         if matter == self.reported && matter.is_some() {
             return None;

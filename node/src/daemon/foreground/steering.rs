@@ -15,7 +15,7 @@ use super::{Foreground, Opening, forward};
 use crate::daemon::limits::{Limits, Readings, Sensors};
 use crate::daemon::saved;
 use crate::daemon::saved::with_invitation;
-use crate::daemon::settings::{SettingsWithProxy, session_options};
+use crate::daemon::settings::{Settings, session_options};
 use crate::error::CommandError;
 use crate::terminal::report::{Line, Report};
 use crate::terminal::tensorboard::EventFile;
@@ -52,7 +52,7 @@ impl Foreground {
     pub(crate) fn add(
         &mut self,
         folder: &SessionFolder,
-        typed: SettingsWithProxy,
+        typed: Settings,
         uses_script: bool,
     ) -> Result<Hash, CommandError> {
         let (options, writes_per_day) = self.options_of(folder, &typed)?;
@@ -90,16 +90,16 @@ impl Foreground {
     fn options_of(
         &self,
         folder: &SessionFolder,
-        typed: &SettingsWithProxy,
+        typed: &Settings,
     ) -> Result<(SessionOptions, Option<u64>), CommandError> {
         let dir = self.node.folder().path();
         let settings = typed.clone().or(saved::settings(folder)?).or_those_of(dir)?;
-        let mut options = session_options(&settings.resolve(dir.to_owned())?.0);
+        let mut options = session_options(&settings.resolve(dir.to_owned())?);
         if let Some(invitation) = saved::invitation(folder) {
             self.node.require_block_of(&invitation);
             options = with_invitation(options, &invitation);
         }
-        Ok((options, settings.settings.writes_per_day))
+        Ok((options, settings.writes_per_day))
     }
 
     /// Stores new limits, and applies them to the sessions.
@@ -121,7 +121,7 @@ impl Foreground {
             let Some(mut typed) = self.sessions.get(&session).map(|hosted| hosted.typed.clone()) else {
                 continue;
             };
-            changes.remove_from(&mut typed.settings);
+            changes.remove_from(&mut typed);
             let (SessionOptions { caps, writes_per_day, .. }, limit) =
                 self.options_of(&self.node.folder().session(session), &typed)?;
             self.sessions.entry(session).and_modify(|hosted| {
@@ -276,7 +276,7 @@ impl Foreground {
         if let Some(problem) = self.connect_problem.as_ref().filter(|_| tried.elapsed() < CONNECT_AGAIN) {
             return Err(problem.clone());
         }
-        match self.node.restarted(self.config.node.clone(), self.proxy.clone()).await {
+        match self.node.restarted(self.config.node.clone()).await {
             Ok(node) => {
                 node.enter(self.config.bootstrap.clone()).await;
                 (self.node, self.offline_since, self.connect_problem) = (node, None, None);

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::usage::Usage;
 use super::{Limits, Readings, bytes_of};
-use crate::daemon::settings::cores;
 use crate::error::CommandError;
-use crate::terminal::output::bytes;
+use driftless_protocol::basics::quantity::bytes;
+use driftless_runtime::engine::device::cores;
 use driftless_runtime::store::{Folder, Pause, StoreError};
 
 /// The machine is busy if other programs use more cores than this in two readings in a row, ...

@@ -97,7 +97,7 @@ impl Limits {
         for session in folder.sessions()? {
             // Damaged options are reported when their session is opened.
             let Ok(mut stored) = saved::settings(&session) else { continue };
-            if self.remove_from(&mut stored.settings) {
+            if self.remove_from(&mut stored) {
                 saved::keep(&session, &stored, None)?;
             }
         }

@@ -24,10 +24,10 @@ use crate::daemon::limits::Limits;
 use driftless_runtime::session::node::InvitationOptions;
 use driftless_runtime::store::Folder;
 
-pub use server::Server;
+pub(crate) use server::Server;
 
 /// The version of requests.
-pub const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 /// Maximum length of a reply, which may contain a manifest.
 const MAX_REPLY: u64 = 64 << 20;
 /// How long a client waits for an answer that needs no download or loading.
@@ -36,7 +36,7 @@ const ANSWER: Duration = Duration::from_secs(30);
 /// The commands that a running node accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verb {
+pub(crate) enum Verb {
     /// Report the status of the sessions.
     Status,
     /// Pause training.
@@ -63,6 +63,8 @@ pub enum Verb {
     Set,
     /// Report the node's limits, usage and sessions.
     Overview,
+    /// Report who can reach the node.
+    Reach,
     /// Start the dashboard, and report its address.
     Dashboard,
     /// Fetch the manifest that an invitation names.
@@ -78,8 +80,9 @@ pub enum Verb {
 /// A request as it is serialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Question {
-    v: u32,
+pub(crate) struct Question {
+    /// The version of the request.
+    pub v: u32,
     /// The command.
     pub command: Verb,
     /// The session's name or id prefix.
@@ -99,27 +102,27 @@ pub struct Question {
     pub key: Option<PeerKey>,
     /// The group size that an invitation grants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) group: Option<u16>,
+    pub group: Option<u16>,
     /// With `pause`: whether to stop the traffic too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) offline: bool,
+    pub offline: bool,
     /// With `set`: the changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) limits: Option<Box<Limits>>,
+    pub limits: Option<Limits>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) handover: Option<Box<Handover>>,
+    pub handover: Option<Handover>,
     /// With `change`: the changes, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) changes: Vec<Change>,
+    pub changes: Vec<Change>,
     /// With `change`: whether a person can be asked. A doubtful change is then answered with `doubts`, and is not made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) interactive: bool,
-    /// With `overview`: make these changes, and report only who can reach the node.
+    pub interactive: bool,
+    /// With `reach`: the changes to make first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) reach: Option<Box<super::reach::Changes>>,
+    pub reach: Option<super::reach::Changes>,
     /// With `reset`: the member that takes over from a sole voter that is online.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) voter: Option<PeerKey>,
+    pub voter: Option<PeerKey>,
 }
 
 /// What `inspect`, `fetch` and `open` need of the command that hands a session over.
@@ -129,17 +132,15 @@ pub(crate) struct Handover {
     /// The absolute paths of `--data`.
     pub data: Vec<PathBuf>,
     pub columns: Vec<String>,
-    /// The command's settings, as TOML.
+    /// The command's settings for the session, as TOML.
     pub settings: String,
     pub uses_script: bool,
-    pub engine: Option<crate::pytorch::EngineName>,
-    #[serde(default)]
     pub model: super::model_sources::ModelSources,
 }
 
 impl Question {
     /// A request for one session, or for all.
-    pub fn new(command: Verb, session: Option<String>) -> Question {
+    pub(crate) fn new(command: Verb, session: Option<String>) -> Question {
         Question {
             v: VERSION,
             command,
@@ -158,58 +159,11 @@ impl Question {
             voter: None,
         }
     }
-
-    /// Sets the `--yes` confirmation.
-    pub fn meant(self, yes: bool) -> Question {
-        Question { yes, ..self }
-    }
-
-    /// Sets the new voters.
-    pub fn seating(self, seats: Vec<PeerKey>) -> Question {
-        Question { seats, ..self }
-    }
-
-    /// Sets the restrictions of an invitation.
-    pub fn letting_in(self, guest: Option<InvitationOptions>) -> Question {
-        Question { guest, ..self }
-    }
-
-    /// Sets the group size of an invitation.
-    pub(crate) fn for_group(self, group: Option<u16>) -> Question {
-        Question { group, ..self }
-    }
-
-    /// Sets whether a pause stops the traffic too.
-    pub(crate) fn going_offline(self, offline: bool) -> Question {
-        Question { offline, ..self }
-    }
-
-    /// A request to change limits.
-    pub(crate) fn set(changes: Limits) -> Question {
-        Question { limits: Some(changes.into()), ..Question::new(Verb::Set, None) }
-    }
-
-    pub(crate) fn handing_over(self, handover: Handover) -> Question {
-        Question { handover: Some(handover.into()), ..self }
-    }
-
-    pub(crate) fn changing(self, changes: Vec<Change>) -> Question {
-        Question { changes, ..self }
-    }
-
-    pub(crate) fn interactively(self, interactive: bool) -> Question {
-        Question { interactive, ..self }
-    }
-
-    /// Sets the key to revoke.
-    pub fn revoking(self, key: PeerKey) -> Question {
-        Question { key: Some(key), ..self }
-    }
 }
 
 /// A request that waits for its answer.
 #[derive(Debug)]
-pub struct Request {
+pub(crate) struct Request {
     /// The request.
     pub question: Question,
     /// With `attach`: the client's connection.
@@ -235,7 +189,7 @@ impl Request {
     }
 
     /// Replies with objects or an error message.
-    pub fn answer(self, result: Result<Vec<Value>, String>) {
+    pub(crate) fn answer(self, result: Result<Vec<Value>, String>) {
         // The client may have disconnected.
         let _ = self.answer.send(result);
     }
@@ -243,7 +197,7 @@ impl Request {
 
 /// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub(crate) enum AskError {
     /// No node runs in the folder.
     #[error("no node is running in {}: start one with `driftless run`", folder.display())]
     NotRunning {
@@ -264,7 +218,7 @@ pub enum AskError {
 }
 
 /// Sends a request to a folder's node and returns the reply's objects, without the end marker.
-pub async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, Value>>, AskError> {
+pub(crate) async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, Value>>, AskError> {
     let is_slow = matches!(question.command, Verb::Inspect | Verb::Fetch | Verb::Open | Verb::Reset);
     let talk = tokio::time::timeout(if is_slow { Duration::MAX } else { ANSWER }, converse(folder, question));
     let talk = talk.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));

@@ -25,7 +25,7 @@ const LAST_REPLIES: Duration = Duration::from_secs(1);
 
 /// The socket server. Dropping it removes the socket file.
 #[derive(Debug)]
-pub struct Server {
+pub(crate) struct Server {
     path: PathBuf,
     task: JoinHandle<()>,
     requests: mpsc::Sender<Request>,
@@ -35,7 +35,7 @@ pub struct Server {
 
 impl Server {
     /// Listens in the folder. The caller holds its lock, so an existing socket is stale.
-    pub fn start(folder: &Folder) -> Result<(Server, mpsc::Receiver<Request>), StoreError> {
+    pub(crate) fn start(folder: &Folder) -> Result<(Server, mpsc::Receiver<Request>), StoreError> {
         let mut path = folder.new_socket()?;
         let mut listener = listen(&path);
         if let Err(error) = &listener {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::daemon::local_socket::{self, Question, Verb};
 use crate::daemon::saved;
-use crate::daemon::settings::{Config, SettingsWithProxy};
+use crate::daemon::settings::{Config, Settings};
 use crate::error::CommandError;
 use driftless_runtime::session::node::{StunServer, When};
 use driftless_runtime::store::{Folder, SessionFolder, StoreError};
@@ -41,16 +41,15 @@ pub(crate) async fn ask(
     session: Option<String>,
     changes: Changes,
 ) -> Result<Verdict, CommandError> {
-    let mut question = Question::new(Verb::Overview, session);
-    question.reach = Some(changes.into());
+    let question = Question { reach: Some(changes), ..Question::new(Verb::Reach, session) };
     let answer = local_socket::ask(folder, question).await?.pop().unwrap_or_default();
     serde_json::from_value(answer.into()).map_err(|error| CommandError::Failed(error.to_string()))
 }
 
 /// The data folder's STUN server. A node behind a proxy has none, since it sends no UDP.
-pub(crate) fn stun_server(config: &Config, has_proxy: bool) -> Result<Option<StunServer>, CommandError> {
-    let text = SettingsWithProxy::default().or_those_of(&config.node.dir)?.stun;
-    text.filter(|text| text != "none" && !has_proxy)
+pub(crate) fn stun_server(config: &Config) -> Result<Option<StunServer>, CommandError> {
+    let text = Settings::default().or_those_of(&config.node.dir)?.stun;
+    text.filter(|text| text != "none" && config.node.proxy.is_none())
         .map(|text| text.parse().map_err(CommandError::Usage))
         .transpose()
 }

@@ -24,13 +24,13 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    pub(crate) fn new(exposure: Exposure, folder: &Folder, config: &Config, has_proxy: bool) -> Verdict {
+    pub(crate) fn new(exposure: Exposure, folder: &Folder, config: &Config) -> Verdict {
         Verdict {
             readable: super::readable(folder).into_iter().map(|(_, name)| name).collect(),
             is_withheld: exposure.router == RouterAnswer::NotAsked
                 && super::when_to_ask_router(folder, config) == Some(When::Seen),
             has_bootstrap: !config.bootstrap.is_empty(),
-            has_proxy,
+            has_proxy: config.node.proxy.is_some(),
             session: None,
             exposure,
         }

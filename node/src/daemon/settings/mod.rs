@@ -1,4 +1,4 @@
-//! A node's settings: as stored in a file (`Settings`) and resolved (`Config`).
+//! A node's settings: as given by flags or stored in a file (`Settings`), and resolved (`Config`).
 //!
 //! The order of precedence is the command line, the session's stored options or the node's network settings, `driftless set`,
 //! `DIR/config.toml`, and the default. The environment supplies only the location of the data folder.
@@ -9,67 +9,119 @@ mod proxy;
 mod tests;
 
 use std::io;
+use std::mem::take;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use driftless_compute::GpuError;
 use driftless_protocol::agreed::manifest::text::explain;
-use driftless_protocol::basics::quantity::field;
+use driftless_protocol::basics::quantity::{field, size};
 use driftless_protocol::session::WRITES_PER_DAY;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
+use toml::de::{DeTable, Deserializer};
 
+use crate::creation::hub::Hub;
 use crate::daemon::addresses::{addresses, listen_addresses, seed_address};
+use crate::daemon::limits::Limits;
+use crate::error::CommandError;
+use crate::pytorch::EngineName;
+use crate::terminal::output::Output;
 use driftless_network::bandwidth::{Caps, Rate};
-use driftless_runtime::engine::device::{Compute, Device, Share};
+use driftless_runtime::engine::device::{Compute, Device, Share, cores};
 use driftless_runtime::engine::gpu_driver::{self, DriverError};
-use driftless_runtime::session::node::{Listen, NodeOptions, SessionOptions};
-
-pub use driftless_runtime::engine::device::cores;
-pub(crate) use proxy::{ProxySetting, SettingsWithProxy};
+use driftless_runtime::session::node::{Listen, NodeOptions, SessionOptions, StunServer};
+use proxy::{ProxySetting, WithoutEcho};
 
 const CONFIG_FILE: &str = "config.toml";
 
-/// Settings as stored in a file; unset ones are `None` or empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+// The flags that `new`, `join` and `run` share and remember, which are also the keys of the settings files. Unset ones are `None`
+// or empty. There is no doc comment, because clap would make it the commands' description.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
-pub struct Settings {
-    /// Where to listen.
+pub(crate) struct Settings {
+    /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
+    /// the next UDP port, and further sessions use the ports after that [default: any port, on all
+    /// interfaces]. It is remembered until you give `auto`.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     pub listen: Vec<String>,
-    /// Addresses to advertise to other peers.
+    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress. It is remembered until you give `none`.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     pub advertise: Vec<String>,
-    /// Bootstrap nodes.
+    /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
+    /// bootstrap node. It is remembered until you give `none`.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bootstrap: Vec<String>,
-    /// Ask a home router to forward this peer's ports.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upnp: Option<bool>,
-    /// Upload bandwidth limit.
+    /// Ask this STUN server for this machine's public address, which invitations and replies then contain. It is remembered
+    /// until you give `none` [default: no server is asked].
+    #[arg(help_heading = "Network", long, value_name = "HOST[:PORT]", value_parser = stun_server, overrides_with = "stun")]
+    pub stun: Option<String>,
+    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
+    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
+    /// `env` takes the URL from DRIFTLESS_PROXY, so that other users cannot see its password.
+    #[arg(help_heading = "Network", long, value_name = "URL", value_parser = WithoutEcho)]
+    pub proxy: Option<ProxySetting>,
+    /// Upload limit per session, such as 5Mbit.
+    ///
+    /// Control messages, which are the only traffic of spsa
+    /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
+    /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
+    #[arg(help_heading = "Network", long, value_name = "RATE")]
     pub up: Option<Rate>,
-    /// Download bandwidth limit.
+    /// Download limit per session, such as 20Mbit.
+    #[arg(help_heading = "Network", long, value_name = "RATE")]
     pub down: Option<Rate>,
-    /// The device to train on.
+    /// Offer to become a voter if elected.
+    ///
+    /// This peer should stay online and must be reachable, through a
+    /// public address or a forwarded port. `driftless plan INVITATION` shows a voter's traffic.
+    #[arg(
+        help_heading = "Network",
+        long = "candidate",
+        alias = "stand",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    pub stand: Option<bool>,
+    /// The device to train on: auto, cpu, gpu or gpu:NAME.
+    ///
+    /// NAME is a name or number from `driftless devices` [default: auto].
+    #[arg(help_heading = "Compute and storage", long, value_name = "DEVICE")]
     pub device: Option<Device>,
-    /// Limit on GPU utilization.
+    /// What trains a language model [default: auto].
+    #[arg(help_heading = "Compute and storage", long, value_name = "ENGINE")]
+    pub engine: Option<EngineName>,
+    /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
+    #[arg(help_heading = "Compute and storage", long, value_name = "SHARE")]
     pub gpu_share: Option<Share>,
-    /// Store activations in float16 on the GPU.
+    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
+    /// slightly.
+    #[arg(help_heading = "Compute and storage", long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub gpu_f16: Option<bool>,
-    /// Compute threads.
+    /// Number of CPU threads [default: all cores but one].
+    #[arg(help_heading = "Compute and storage", long, value_parser = threads)]
     pub threads: Option<usize>,
-    /// Keep every blob.
+    /// Keep every block and contribution on disk, so that the whole run can be verified from the start.
+    #[arg(help_heading = "Compute and storage", long, num_args = 0, default_missing_value = "true")]
     pub keep_history: Option<bool>,
-    /// Limit on disk writes per day, in bytes.
+    /// Limit on disk writes per day, such as 50GB. Snapshots and checkpoints become less frequent as needed,
+    /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
+    #[arg(help_heading = "Compute and storage", long, value_name = "BYTES", value_parser = size)]
     #[serde(deserialize_with = "field::size")]
     pub writes_per_day: Option<u64>,
-    /// Whether to train, or only follow.
+    /// Whether to ask a home router to forward this peer's ports. Two flags set it.
+    #[arg(skip)]
+    pub upnp: Option<bool>,
+    /// Whether to train, or only follow. Only `join` has a flag for it.
+    #[arg(skip)]
     pub contribute: Option<bool>,
-    /// Whether to be a candidate for the committee.
-    pub stand: Option<bool>,
 }
 
 impl Settings {
     /// Fills unset settings from `other`.
-    pub fn or(self, other: Settings) -> Settings {
+    pub(crate) fn or(self, other: Settings) -> Settings {
         let list = |own: Vec<String>, other: Vec<String>| if own.is_empty() { other } else { own };
         Settings {
             listen: list(self.listen, other.listen),
@@ -86,13 +138,64 @@ impl Settings {
             writes_per_day: self.writes_per_day.or(other.writes_per_day),
             contribute: self.contribute.or(other.contribute),
             stand: self.stand.or(other.stand),
+            proxy: self.proxy.or(other.proxy),
+            stun: self.stun.or(other.stun),
+            engine: self.engine.or(other.engine),
         }
     }
 
-    /// Reads a TOML file; a missing file gives the defaults.
-    pub fn read(path: &Path) -> Result<Settings, ConfigError> {
-        read_toml(path, |text| toml::from_str(text))
+    /// Separates the node's network settings from those of a session, in this order.
+    fn split(mut self) -> (Settings, Settings) {
+        let network = Settings {
+            listen: take(&mut self.listen),
+            advertise: take(&mut self.advertise),
+            bootstrap: take(&mut self.bootstrap),
+            upnp: self.upnp.take(),
+            proxy: self.proxy.take(),
+            stun: self.stun.take(),
+            ..Settings::default()
+        };
+        (network, self)
     }
+
+    /// Reads a TOML file; a missing file gives the defaults.
+    pub(crate) fn read(path: &Path) -> Result<Settings, ConfigError> {
+        read_toml(path, |text| {
+            let mut table = DeTable::parse(text)?;
+            // `SiteRules` reads this table.
+            table.get_mut().remove("site");
+            Settings::deserialize(Deserializer::from(table))
+        })
+    }
+
+    pub(crate) fn to_toml(&self) -> Result<String, CommandError> {
+        toml::to_string(self).map_err(|error| CommandError::Failed(error.to_string()))
+    }
+
+    /// Fills unset settings from the data folder's network settings, limits and `config.toml`.
+    pub(crate) fn or_those_of(&self, dir: &Path) -> Result<Settings, ConfigError> {
+        let limits = Limits::read(dir)?.settings();
+        Ok(self.clone().or_remembered(dir)?.or(limits).or(Settings::read(&dir.join(CONFIG_FILE))?))
+    }
+
+    /// Resolves these settings against those of the data folder and the defaults.
+    pub(crate) fn resolve(&self, dir: PathBuf) -> Result<Config, ConfigError> {
+        with_defaults(self.or_those_of(&dir)?, dir)
+    }
+
+    /// A client of the Hugging Face Hub with this proxy, or else that of the data folder.
+    pub(crate) fn hub(self, dir: Option<PathBuf>, output: Output) -> Hub {
+        let proxy = move || {
+            let all = dir.as_ref().map_or(Ok(self.clone()), |dir| self.or_those_of(dir))?;
+            Ok(all.proxy.and_then(|proxy| proxy.url()))
+        };
+        Hub::new(Box::new(proxy), output)
+    }
+}
+
+/// Checks `--stun`.
+pub(crate) fn stun_server(text: &str) -> Result<String, String> {
+    text.parse::<StunServer>().map(|_| text.to_owned())
 }
 
 pub(crate) fn read_toml<T: Default>(
@@ -115,7 +218,7 @@ pub(crate) fn threads(text: &str) -> Result<usize, String> {
 
 /// The resolved configuration of a node.
 #[derive(Debug, Clone)]
-pub struct Config {
+pub(crate) struct Config {
     /// Folder and addresses.
     pub node: NodeOptions,
     /// Bootstrap nodes, each with its addresses.
@@ -126,6 +229,8 @@ pub struct Config {
     pub caps: Caps,
     /// The compute resources for training.
     pub compute: Compute,
+    /// What trains a language model, if that was chosen.
+    pub engine: Option<EngineName>,
     /// Keep every blob.
     pub keep_history: bool,
     /// Limit on disk writes per day, in bytes.
@@ -138,7 +243,7 @@ pub struct Config {
 
 /// Why settings cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
+pub(crate) enum ConfigError {
     /// The file cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
@@ -178,18 +283,12 @@ pub enum ConfigError {
 }
 
 /// The data folder: `--dir`, or the platform's.
-pub fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
+pub(crate) fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
     let usual = || driftless_platform::data_home().map(|folder| folder.join("driftless"));
     dir.map(Path::to_owned).or_else(usual).ok_or(ConfigError::NoFolder)
 }
 
-/// Resolves the given settings against `DIR/config.toml` and the defaults.
-pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
-    let settings = written.or(Settings::read(&dir.join(CONFIG_FILE))?);
-    with_defaults(dir, settings)
-}
-
-fn with_defaults(dir: PathBuf, mut settings: Settings) -> Result<Config, ConfigError> {
+fn with_defaults(mut settings: Settings, dir: PathBuf) -> Result<Config, ConfigError> {
     settings.listen.retain(|text| text != network::AUTO);
     settings.advertise.retain(|text| text != network::NONE);
     settings.bootstrap.retain(|text| text != network::NONE);
@@ -209,6 +308,7 @@ fn with_defaults(dir: PathBuf, mut settings: Settings) -> Result<Config, ConfigE
         bootstrap.push(seed_address(text)?);
     }
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
+    let proxy = settings.proxy.and_then(|setting| setting.proxy);
     Ok(Config {
         compute: Compute {
             device: settings.device.unwrap_or_default(),
@@ -222,22 +322,25 @@ fn with_defaults(dir: PathBuf, mut settings: Settings) -> Result<Config, ConfigE
         contribute: settings.contribute.unwrap_or(true),
         stand: settings.stand.unwrap_or(false),
         caps: Caps { up: rate(settings.up), down: rate(settings.down) },
-        node: NodeOptions { dir, listen, advertise },
+        // Requests to the router would bypass the proxy.
+        upnp: settings.upnp.unwrap_or(true) && proxy.is_none(),
+        node: NodeOptions { dir, listen, advertise, proxy },
         bootstrap,
-        upnp: settings.upnp.unwrap_or(true),
+        engine: settings.engine,
     })
 }
 
 /// Settings for a peer of `demo`: loopback only, on a port that `run` reuses.
-pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
+pub(crate) fn loopback(dir: PathBuf, compute: Compute) -> Config {
     let listen = Listen::Kept(Ipv4Addr::LOCALHOST.into());
-    let node = NodeOptions { dir, listen, advertise: Vec::new() };
+    let node = NodeOptions { dir, listen, advertise: Vec::new(), proxy: None };
     Config {
         node,
         bootstrap: Vec::new(),
         upnp: false,
         caps: Caps::default(),
         compute,
+        engine: None,
         keep_history: false,
         writes_per_day: WRITES_PER_DAY,
         contribute: true,

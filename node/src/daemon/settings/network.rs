@@ -1,9 +1,8 @@
 //! The network settings that a node remembers in `DIR/network.toml`, whichever command got them.
 
-use std::mem::take;
 use std::path::Path;
 
-use super::{ConfigError, Settings, SettingsWithProxy};
+use super::{ConfigError, Settings};
 use crate::daemon::saved;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
@@ -15,64 +14,51 @@ pub(super) const AUTO: &str = "auto";
 /// The value of the other flags that does so.
 pub(super) const NONE: &str = "none";
 
-impl SettingsWithProxy {
-    /// Separates the node's network settings from those of a session, in this order.
-    fn split(mut self) -> (SettingsWithProxy, SettingsWithProxy) {
-        let settings = Settings {
-            listen: take(&mut self.settings.listen),
-            advertise: take(&mut self.settings.advertise),
-            bootstrap: take(&mut self.settings.bootstrap),
-            upnp: self.settings.upnp.take(),
-            ..Settings::default()
-        };
-        (SettingsWithProxy { settings, proxy: self.proxy.take(), stun: self.stun.take(), engine: None }, self)
-    }
-
+impl Settings {
     /// The settings that belong to a session.
-    pub(crate) fn without_network(self) -> SettingsWithProxy {
+    pub(crate) fn without_network(self) -> Settings {
         self.split().1
     }
 
     /// Fills unset network settings from those that the data folder `dir` remembers.
-    pub(super) fn or_remembered(self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
+    pub(super) fn or_remembered(self, dir: &Path) -> Result<Settings, ConfigError> {
         match dir.join(FILE) {
-            path if path.exists() => Ok(self.or(SettingsWithProxy::read(&path)?)),
+            path if path.exists() => Ok(self.or(Settings::read(&path)?)),
             _ => Ok(self.or_those_of_sessions(dir)),
         }
     }
 
     /// Earlier releases stored the network settings with each session, and listened for all of them. Of several proxies, the last
     /// session's counts, and the node names it when it starts.
-    fn or_those_of_sessions(self, dir: &Path) -> SettingsWithProxy {
+    fn or_those_of_sessions(self, dir: &Path) -> Settings {
         // Damage is reported when the folder or the session is opened.
         let sessions = Folder::open(dir).and_then(|folder| folder.sessions()).unwrap_or_default();
         let (mut all, mut proxies) = (Settings::default(), Vec::new());
         for stored in sessions.iter().filter(|session| !saved::has_left(session)).flat_map(saved::settings) {
             // If one session disables UPnP, it is disabled for all.
-            all.upnp = all.upnp.into_iter().chain(stored.settings.upnp).min();
-            add_new(&mut all.listen, stored.settings.listen);
-            add_new(&mut all.advertise, stored.settings.advertise);
-            add_new(&mut all.bootstrap, stored.settings.bootstrap);
+            all.upnp = all.upnp.into_iter().chain(stored.upnp).min();
+            add_new(&mut all.listen, stored.listen);
+            add_new(&mut all.advertise, stored.advertise);
+            add_new(&mut all.bootstrap, stored.bootstrap);
             add_new(&mut proxies, stored.proxy);
         }
         // `none` must not take another session off its proxy.
         let proxy = proxies.into_iter().max_by_key(|proxy| proxy.to_string() != NONE);
-        self.or(SettingsWithProxy { proxy, ..all.into() })
+        self.or(Settings { proxy, ..all })
     }
 
     /// A session's stored options. Its network settings count only until the data folder `dir` has its own.
-    pub(crate) fn of_session(dir: &Path, session: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
+    pub(crate) fn of_session(dir: &Path, session: &SessionFolder) -> Result<Settings, ConfigError> {
         let stored = saved::settings(session)?;
         Ok(if dir.join(FILE).exists() { stored.without_network() } else { stored })
     }
 
     /// Stores the network settings among these for all later commands, and returns the others.
-    pub(crate) fn remember_network(&self, folder: &Folder) -> Result<SettingsWithProxy, CommandError> {
+    pub(crate) fn remember_network(&self, folder: &Folder) -> Result<Settings, CommandError> {
         let (given, others) = self.clone().split();
         let all = given.or_remembered(folder.path())?;
-        if all != SettingsWithProxy::read(&folder.path().join(FILE))? {
-            let text = toml::to_string(&all).map_err(|error| CommandError::Failed(error.to_string()))?;
-            folder.put(FILE, text.as_bytes())?;
+        if all != Settings::read(&folder.path().join(FILE))? {
+            folder.put(FILE, all.to_toml()?.as_bytes())?;
         }
         Ok(others)
     }
@@ -82,17 +68,17 @@ impl SettingsWithProxy {
     pub(crate) fn prepare_start(&self, dir: &Path, output: Output) -> Result<(), CommandError> {
         self.reminders(&self.clone().or_remembered(dir)?).iter().for_each(|note| output.note(note));
         if self.stun.is_some() {
-            SettingsWithProxy { stun: self.stun.clone(), ..Default::default() }
+            Settings { stun: self.stun.clone(), ..Default::default() }
                 .remember_network(&Folder::create(dir)?)?;
         }
         Ok(())
     }
 
     /// A note for each address that `all` settings have, and these lack.
-    fn reminders(&self, all: &SettingsWithProxy) -> Vec<String> {
-        let values = |of: &SettingsWithProxy| {
+    fn reminders(&self, all: &Settings) -> Vec<String> {
+        let values = |of: &Settings| {
             let proxy = of.proxy.as_ref().map(ToString::to_string).unwrap_or_default();
-            let Settings { listen, advertise, bootstrap, .. } = &of.settings;
+            let Settings { listen, advertise, bootstrap, .. } = of;
             [listen.join(", "), advertise.join(", "), bootstrap.join(", "), proxy]
         };
         let flags = [("--listen", AUTO), ("--advertise", NONE), ("--bootstrap", NONE), ("--proxy", NONE)];
@@ -123,10 +109,10 @@ mod tests {
     const ALL: &str = "listen = ['4001']\nadvertise = ['192.0.2.1:4001']\nbootstrap = ['192.0.2.2']\nupnp = false\n\
                        proxy = 'http://ann:secret@proxy:3128'\nstun = '192.0.2.3'\n";
 
-    fn parse(text: &str) -> SettingsWithProxy {
+    fn parse(text: &str) -> Settings {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        SettingsWithProxy::read(file.path()).unwrap()
+        Settings::read(file.path()).unwrap()
     }
 
     #[test]
@@ -152,8 +138,8 @@ mod tests {
             "listen = ['auto']\nadvertise = ['none']\nbootstrap = ['none']\nupnp = true\nproxy = 'none'",
         );
         undo.remember_network(&folder).unwrap();
-        let (config, proxy) = parse("").resolve(dir.path().to_owned()).unwrap();
-        assert_eq!((config.node.listen, config.upnp, proxy), (EVERYWHERE, true, None));
+        let config = parse("").resolve(dir.path().to_owned()).unwrap();
+        assert_eq!((config.node.listen, config.upnp, config.node.proxy), (EVERYWHERE, true, None));
         assert!(config.node.advertise.is_empty() && config.bootstrap.is_empty());
         assert!(parse("").reminders(&undo).is_empty());
     }
@@ -180,6 +166,6 @@ mod tests {
 
         parse("proxy = 'none'").remember_network(&folder).unwrap();
         assert_eq!(stored().unwrap(), parse(&format!("{merged}proxy = 'none'")));
-        assert_eq!(SettingsWithProxy::of_session(dir.path(), &first).unwrap(), parse("threads = 3"));
+        assert_eq!(Settings::of_session(dir.path(), &first).unwrap(), parse("threads = 3"));
     }
 }

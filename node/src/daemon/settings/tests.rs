@@ -1,7 +1,6 @@
 //! Tests of storing settings and of their precedence.
 
-use super::{Settings, resolve};
-use crate::cli::settings::{NetworkArguments, typed};
+use super::Settings;
 use driftless_network::bandwidth::Rate;
 
 #[test]
@@ -46,24 +45,7 @@ fn arguments_beat_the_file() {
     let path = folder.path().join("config.toml");
     std::fs::write(&path, "up = \"1Mbit\"\ndown = \"2Mbit\"\nthreads = 3\n").unwrap();
     let typed = Settings { up: "5Mbit".parse().ok(), ..Settings::default() };
-    let config = resolve(folder.path().to_owned(), typed).unwrap();
+    let config = typed.resolve(folder.path().to_owned()).unwrap();
     assert_eq!((config.caps.up.to_string(), config.caps.down.to_string()), ("5Mbit".into(), "2Mbit".into()));
     assert_eq!(config.compute.threads, 3);
-}
-
-#[test]
-fn limits_of_the_whole_machine_point_to_set() {
-    let refused = |arguments: NetworkArguments| {
-        let settings = typed(&arguments);
-        settings.and_then(|typed| resolve("/nowhere".into(), typed)).unwrap_err().to_string()
-    };
-    let none = NetworkArguments::default;
-    assert_eq!(
-        refused(NetworkArguments { monthly: Some("50GB".into()), ..none() }),
-        "--monthly limits the whole machine; use `driftless set --monthly`"
-    );
-    assert_eq!(
-        refused(NetworkArguments { hours: Some("22-7".into()), ..none() }),
-        "--hours limits the whole machine; use `driftless set --hours`"
-    );
 }

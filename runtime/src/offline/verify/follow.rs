@@ -37,21 +37,11 @@ struct Walk<'a> {
 }
 
 /// Reads the chain of a folder in order and hands every block to `visit`. What does not hold is added
-/// to `problems`.
+/// to `problems`. Returns the last control page, if it is known.
 ///
 /// # Errors
 /// The folder cannot be read at all.
 pub fn follow(
-    folder: &SessionFolder,
-    charter: &Charter,
-    problems: &mut Vec<Problem>,
-    visit: &mut dyn FnMut(&Followed),
-) -> Result<(), OfflineError> {
-    follow_to_end(folder, charter, problems, visit).map(drop)
-}
-
-/// Like [`follow`]. Returns the last control page, if it is known.
-pub(super) fn follow_to_end(
     folder: &SessionFolder,
     charter: &Charter,
     problems: &mut Vec<Problem>,

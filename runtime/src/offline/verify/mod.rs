@@ -77,6 +77,8 @@ pub struct Verified {
     pub hashes: BTreeMap<Height, Hash>,
     /// Contributions counted in these blocks.
     pub contributions: u64,
+    /// The owner's changes up to the last verified state, with the heights of their blocks, which may have been deleted.
+    pub changes: Vec<(Height, Change)>,
     /// Bytes of pages and blobs that were hashed.
     pub bytes: u64,
     /// What is wrong, the first 100.
@@ -168,27 +170,15 @@ pub fn verify(
     replay: bool,
     on_progress: &mut dyn FnMut(Step),
 ) -> Result<Verified, OfflineError> {
-    verify_with_changes(folder, replay, on_progress).map(|(verified, _)| verified)
-}
-
-/// The owner's changes, with the heights of their blocks.
-pub(crate) type Changes = Vec<(Height, Change)>;
-
-/// Like [`verify`]. The changes are those of the last verified state, so they include those of deleted blocks.
-pub fn verify_with_changes(
-    folder: &SessionFolder,
-    replay: bool,
-    on_progress: &mut dyn FnMut(Step),
-) -> Result<(Verified, Changes), OfflineError> {
     let charter = charter_of(folder)?;
     let mut tries = 0;
     loop {
         tries += 1;
         let before = snapshot_heights(folder)?;
-        let (verified, changes) = verify_once(folder, &charter, replay, on_progress)?;
+        let verified = verify_once(folder, &charter, replay, on_progress)?;
         // A running node replaced what was being read: begin again with what is there now.
         if verified.problems.is_empty() || tries >= TRIES || snapshot_heights(folder)? == before {
-            return Ok((verified, changes));
+            return Ok(verified);
         }
     }
 }
@@ -206,7 +196,7 @@ fn verify_once(
     charter: &Arc<Charter>,
     replay: bool,
     on_progress: &mut dyn FnMut(Step),
-) -> Result<(Verified, Changes), OfflineError> {
+) -> Result<Verified, OfflineError> {
     let mut verified = Verified {
         session: charter.session,
         name: charter.manifest.name.clone(),
@@ -215,7 +205,7 @@ fn verify_once(
         ..Verified::default()
     };
     let (mut problems, mut digests) = (Vec::new(), BTreeMap::new());
-    let last = follow::follow_to_end(folder, charter, &mut problems, &mut |followed| {
+    let last = follow(folder, charter, &mut problems, &mut |followed| {
         let block = &followed.read.block.block;
         if verified.hashes.is_empty() {
             verified.first = block.height;
@@ -248,5 +238,6 @@ fn verify_once(
     if replay {
         replay::replay(folder, charter, &mut verified, on_progress)?;
     }
-    Ok((verified, last.map(|control| control.changes().to_vec()).unwrap_or_default()))
+    verified.changes = last.map(|control| control.changes().to_vec()).unwrap_or_default();
+    Ok(verified)
 }

@@ -6,7 +6,7 @@ use driftless_network::blobs::BlobStore;
 use driftless_protocol::agreed::manifest::SignedManifest;
 
 use super::folder::{OWN_TEXTS, keep_private_list};
-use super::{Node, NodeError, SessionFiles};
+use super::{NodeError, SessionFiles};
 use crate::store::{Folder, StoreError};
 
 /// A manifest, signed, with the files it names.
@@ -18,14 +18,7 @@ pub struct NewSession {
     pub files: SessionFiles,
 }
 
-impl Node {
-    /// Moves private datasets that were converted in `scratch` into the session's folder.
-    pub fn adopt_texts(&self, created: &NewSession, scratch: &Path) -> Result<(), NodeError> {
-        adopt_texts(self.folder(), created, scratch)
-    }
-}
-
-/// [`Node::adopt_texts`] in a data folder.
+/// Moves private datasets that were converted in `scratch` into the session's folder.
 pub fn adopt_texts(home: &Folder, created: &NewSession, scratch: &Path) -> Result<(), NodeError> {
     let (manifest, data) = (created.manifest.manifest(), &created.files.data);
     if !manifest.data.is_private() || !data.iter().any(|path| path.starts_with(scratch)) {

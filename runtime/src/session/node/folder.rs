@@ -9,7 +9,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, SignedManifest};
 use driftless_protocol::agreed::state::{PAGE_VALUES, Page, State};
 
-use super::{Node, NodeError};
+use super::NodeError;
 use crate::store::{Folder, Options as StoreOptions, SessionFolder, SessionStore, StoreReader};
 use driftless_network::blobs::BlobStore;
 
@@ -29,15 +29,7 @@ pub struct SessionFiles {
     pub base: Option<PathBuf>,
 }
 
-impl Node {
-    /// Creates the folder of a session that is being created or joined.
-    #[doc(alias = "create")]
-    pub fn found(&self, manifest: &SignedManifest, files: &SessionFiles) -> Result<Hash, NodeError> {
-        create_folder(&self.inner.folder, manifest, files)
-    }
-}
-
-/// [`Node::found`] in a data folder. No node looks into the new session's folder yet, so this needs no lock.
+/// Creates the folder of a session that is being created or joined. No node looks into the new session's folder yet, so this needs no lock.
 pub fn create_folder(
     home: &Folder,
     manifest: &SignedManifest,

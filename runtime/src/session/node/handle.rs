@@ -80,12 +80,6 @@ impl SessionControl {
         self.commands.send(Input::Command(command)).await.is_ok()
     }
 
-    /// Resets the committee to these voters, which only the owner can do. Returns false if the session has
-    /// ended.
-    pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
-        self.commands.send(Input::Reseat(seats)).await.is_ok()
-    }
-
     /// Revokes a membership, or an invitation by its ticket's key. Returns false if the session has ended.
     pub async fn revoke(&self, key: PeerKey) -> bool {
         self.commands.send(Input::Revoke(key)).await.is_ok()

@@ -38,19 +38,9 @@ impl Node {
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 
-    /// Creates a restricted invitation.
-    pub fn invitation_for(
-        &self,
-        restrictions: InvitationOptions,
-        session: Hash,
-        status: &SessionStatus,
-    ) -> Result<Invitation, NodeError> {
-        self.invitation_for_group(1, restrictions, session, status)
-    }
-
     /// Creates a restricted invitation for a member with up to `size` ranks.
     #[doc(hidden)]
-    pub fn invitation_for_group(
+    pub fn restricted_invitation(
         &self,
         size: u16,
         restrictions: InvitationOptions,

@@ -86,6 +86,8 @@ pub struct NodeOptions {
     pub listen: Listen,
     /// Addresses to advertise, if they differ from the listen addresses.
     pub advertise: Vec<Multiaddr>,
+    /// The proxy through which all connections are made.
+    pub proxy: Option<Proxy>,
 }
 
 /// A running node; cheap to clone.
@@ -124,12 +126,6 @@ struct Lasting {
 impl Node {
     /// Takes the folder's lock and identity and starts the control plane.
     pub async fn start(options: NodeOptions) -> Result<Node, NodeError> {
-        Node::start_behind(options, None).await
-    }
-
-    /// Like [`start`](Self::start). With a proxy, all connections are made through it.
-    #[doc(hidden)]
-    pub async fn start_behind(options: NodeOptions, proxy: Option<Proxy>) -> Result<Node, NodeError> {
         if let Some(problem) = clock::problem(SystemTime::now()) {
             tracing::warn!("{problem}");
         }
@@ -144,14 +140,14 @@ impl Node {
             keeps_serving,
             disk_limit,
         });
-        Node::connect(folder, lasting, options, proxy).await
+        Node::connect(folder, lasting, options).await
     }
 
     /// Opens new sockets for a node that was shut down.
     #[doc(hidden)]
-    pub async fn restarted(&self, options: NodeOptions, proxy: Option<Proxy>) -> Result<Node, NodeError> {
+    pub async fn restarted(&self, options: NodeOptions) -> Result<Node, NodeError> {
         let Inner { folder, lasting, control, .. } = &*self.inner;
-        let node = Node::connect(folder.clone(), lasting.clone(), options, proxy).await?;
+        let node = Node::connect(folder.clone(), lasting.clone(), options).await?;
         lasting.meter.count_closed(control);
         Ok(node)
     }
@@ -160,12 +156,11 @@ impl Node {
         folder: Folder,
         lasting: Arc<Lasting>,
         options: NodeOptions,
-        proxy: Option<Proxy>,
     ) -> BoxFuture<'static, Result<Node, NodeError>> {
         Box::pin(async move {
             let signer = folder.identity_or_new()?;
             let seed = signer.seed();
-            let NodeOptions { listen, advertise, .. } = options;
+            let NodeOptions { listen, advertise, proxy, .. } = options;
             let config = ControlConfig {
                 seed,
                 listen: Vec::new(),

@@ -22,7 +22,9 @@ use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
-use super::{Listen, Node, NodeOptions, SessionFiles, SessionHandle, SessionOptions};
+use super::{
+    JoinHooks, Listen, Node, NodeOptions, Reading, SessionFiles, SessionHandle, SessionOptions, create_folder,
+};
 use crate::engine::device::Compute;
 use crate::session::driver::NetEvent;
 use crate::session::readers::follower_ticket;
@@ -62,7 +64,7 @@ struct Peer {
 async fn start(dir: PathBuf) -> Peer {
     let control = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
     let listen = Listen::At { control, data: "127.0.0.1:0".parse().unwrap() };
-    let options = NodeOptions { dir, listen, advertise: Vec::new() };
+    let options = NodeOptions { dir, listen, advertise: Vec::new(), proxy: None };
     let node = Node::start(options).await.unwrap();
     let address = node.listen_addresses()[0].clone();
     Peer { node, address }
@@ -118,7 +120,7 @@ async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
         peers.iter().map(|peer| (Some(peer.node.key()), peer.address.clone())).collect();
     let mut running = Vec::new();
     for peer in &peers {
-        let session = peer.node.found(&manifest, &files).unwrap();
+        let session = create_folder(peer.node.folder(), &manifest, &files).unwrap();
         let handle = peer.node.open(session, options(known.clone())).await.unwrap();
         running.push(tokio::spawn(watch(handle)));
     }
@@ -170,7 +172,7 @@ async fn create(folder: &Path, adjust: fn(&mut Manifest, PeerKey)) -> Ward {
     let manifest = SignedManifest::seal(Manifest { genesis, ..manifest }, &signer).unwrap();
     let creator = start(dir).await;
     let files = SessionFiles { data: vec![text], ..SessionFiles::default() };
-    let session = creator.node.found(&manifest, &files).unwrap();
+    let session = create_folder(creator.node.folder(), &manifest, &files).unwrap();
     let running = creator.node.open(session, options(Vec::new())).await.unwrap();
     Ward { creator, signer, manifest, session, running }
 }
@@ -364,9 +366,10 @@ async fn a_joiner_exchanges_files_only_with_peers_that_have_the_manifest() {
         }
     };
     let invitation = ward.creator.node.invitation(ward.session, &ward.running.status.borrow()).unwrap();
-    let mut progress = drop;
+    let (reading, mut progress) = (Reading { columns: &[], note: &|_| () }, drop);
+    let hooks = JoinHooks { progress: &mut progress, outage: &|_| (), model: None };
     tokio::select! {
-        joined = joiner.node.join(&invitation, Vec::new(), Caps::default(), &mut progress) => assert_eq!(joined.unwrap(), ward.session),
+        joined = joiner.node.join(&invitation, Vec::new(), reading, Caps::default(), hooks) => assert_eq!(joined.unwrap(), ward.session),
         () = answering => unreachable!("the other node is still running"),
     }
     drop(ward.running);

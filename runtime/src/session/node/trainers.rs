@@ -1,4 +1,4 @@
-//! Who trains in a session: the built-in engine, the caller's own, a script in another process, or nobody.
+//! Who trains in a session: the built-in engine, a script in another process, or nobody.
 
 use std::sync::{Arc, Mutex};
 
@@ -49,30 +49,6 @@ impl Node {
         self.run(session, options, Box::new(start)).await
     }
 
-    /// Starts a session of this folder with the caller's engine, which runs on a thread of its own. `rows` is the size of
-    /// its dataset, by which a federated session may weight this site.
-    ///
-    /// The engine's [`tensors`](Engine::tensors) must be those of the manifest's model. Everything that it computes passes
-    /// the site's privacy budget and audit log. The [crate's example](crate#training-with-your-own-engine) shows a whole session.
-    pub async fn open_with(
-        &self,
-        session: Hash,
-        options: SessionOptions,
-        engine: impl Engine + Send + 'static,
-        rows: u64,
-    ) -> Result<SessionHandle, NodeError> {
-        let start = move |prepared: &Prepared, answers| {
-            prepared.site.set_training_rows(rows);
-            Ok(started(prepared, engine, Steps::Here, rows, answers)?)
-        };
-        self.run(session, options, Box::new(start)).await
-    }
-
-    /// Follows a session of this folder without any engine. The peer keeps the certified state, and votes if it has a seat.
-    pub async fn follow(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        self.open_without_engine(session, SessionOptions { contribute: false, ..options }).await
-    }
-
     /// Starts a session in which this peer stays a member, as if it were paused.
     #[doc(hidden)]
     pub async fn open_without_engine(
@@ -103,7 +79,7 @@ fn started(
     rows: u64,
     answers: Sender<Input>,
 ) -> Result<Trainer, LayoutError> {
-    let worker = ComputeWorker::start_for(prepared.site.clone(), engine, steps, &prepared.charter, answers)?;
+    let worker = ComputeWorker::start(prepared.site.clone(), engine, steps, &prepared.charter, answers)?;
     Ok(Trainer { worker: Some(worker), rows: Some(rows), ..Trainer::default() })
 }
 
@@ -133,8 +109,8 @@ fn built_in(
     let validator = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
         (Data::Rows(table), Some(schema)) => {
             let validator =
-                Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
-            let validator = validator.deciding_by(manifest.class_shares.clone());
+                Validator::new(&manifest.model, schema, table, SAMPLE, manifest.class_shares.clone())
+                    .map_err(EngineSetupError::from)?;
             Some(Arc::new(Mutex::new(validator)))
         }
         _ => None,
@@ -152,7 +128,7 @@ fn built_in(
     // DP-SGD computes one record at a time, which a GPU or more threads would only slow down.
     let compute = if prepared.site.protects_records() { &Compute::cpu(1) } else { compute };
     let base = manifest.origin.base().map(|base| store.reader().blobs().path(&base.root));
-    let mut engine = TrainerEngine::with_base(&prepared.charter, data, compute, base, trains)?;
+    let mut engine = TrainerEngine::new(&prepared.charter, data, compute, base, trains)?;
     engine.save_in(store.engine_files());
     if manifest.data.is_private() && manifest.model.is_of_texts() {
         engine.watch(&files);

@@ -113,7 +113,7 @@ fn a_checkpoint_with_its_residual_in_the_record_is_loaded() {
     let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
     let [mut saving, mut loading] = [(); 2].map(|()| {
         let corpus = Corpus::embedded(TINY_SHAKESPEARE, 8, [0; 32]).unwrap();
-        TrainerEngine::new(&charter, corpus.into(), &Compute::cpu(1)).unwrap()
+        TrainerEngine::new(&charter, corpus.into(), &Compute::cpu(1), None, true).unwrap()
     });
     saving.write(0..2, &[4.0, 5.0]).unwrap();
     let saved = saving.save().unwrap();

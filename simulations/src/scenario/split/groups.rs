@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::{Corpus, Table, shuffled_index};
-use driftless_tables::{Sheet, TableError, name_key};
+use driftless_tables::{Reading, Sheet, TableError, name_key};
 
 /// The files or values that the samples belong to.
 pub(super) struct Groups {
@@ -98,7 +98,7 @@ impl Groups {
 
 /// Opens a table, and finds the index of a column.
 pub(super) fn open_at_column(file: &Path, column: &str) -> Result<(Sheet, usize), String> {
-    let sheet = Sheet::open(file).map_err(|error| error.to_string())?;
+    let sheet = Sheet::open(file, &Reading::RULES_5).map_err(|error| error.to_string())?;
     let names = || sheet.names().iter();
     let exact = names().position(|name| name == column);
     let at =
@@ -111,7 +111,7 @@ pub(super) fn open_at_column(file: &Path, column: &str) -> Result<(Sheet, usize)
 
 pub(super) fn count_rows(file: &Path) -> Result<u64, TableError> {
     let mut rows = 0;
-    Sheet::open(file)?.rows::<TableError>(&mut |_, _| {
+    Sheet::open(file, &Reading::RULES_5)?.rows::<TableError>(&mut |_, _| {
         rows += 1;
         Ok(())
     })?;

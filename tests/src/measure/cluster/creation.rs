@@ -9,10 +9,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless::blobs::BlobStore;
-use driftless::control::peer_of;
-use driftless::founding::terms::{self, Founding, Overrides, Terms};
-use driftless::store::{Folder, Options as StoreOptions, SessionStore};
+use driftless::SessionConfig;
+use driftless_network::blobs::BlobStore;
+use driftless_network::control::peer_of;
+use driftless_presets::presets::Overrides;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
@@ -20,6 +20,8 @@ use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, Pacing, Preset};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
+use driftless_runtime::session::node::NewSession;
+use driftless_runtime::store::{Folder, Options as StoreOptions, SessionStore};
 use driftless_tests::peers::failure::Failure;
 
 /// The configuration of a test session, which has no token limit.
@@ -112,11 +114,11 @@ fn identity(seed: u64, peer: usize, folder: &Folder) -> Result<Signer, Failure> 
 }
 
 /// The manifest; its seed is derived from the run's seed.
-fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Failure> {
+fn manifest(settings: &Settings, signers: &[Signer]) -> Result<NewSession, Failure> {
     let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     let mut keys: Vec<_> = signers.iter().map(Signer::key).collect();
     keys.sort_unstable();
-    let terms = Terms {
+    let terms = SessionConfig {
         pacing: Pacing::Uniform,
         name: settings.name.clone(),
         preset: settings.preset.clone(),
@@ -129,9 +131,9 @@ fn manifest(settings: &Settings, signers: &[Signer]) -> Result<Founding, Failure
         stop_at: None,
         deadline: settings.deadline,
     };
-    let generated = terms::found(&terms, creator).map_err(Failure::setup)?;
+    let generated = driftless::create(&terms, creator).map_err(Failure::setup)?;
     let manifest = Manifest { seed: key(settings.seed, "manifest"), ..generated.manifest.manifest().clone() };
-    terms::complete(manifest, None, generated.files, creator).map_err(Failure::setup)
+    driftless::complete(manifest, None, generated.files, creator).map_err(Failure::setup)
 }
 
 /// The invitation to store in the folder of `peer`.

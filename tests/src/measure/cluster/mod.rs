@@ -14,7 +14,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use driftless::cli::report::Line;
+use driftless::report::Line;
 use driftless_protocol::basics::rate::Rate;
 use driftless_tests::hosts::{Direction, Link};
 use driftless_tests::peers::failure::Failure;

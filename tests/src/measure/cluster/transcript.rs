@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use driftless::cli::report::{Line, Report};
+use driftless::report::{Line, Report};
 use driftless_protocol::Hash;
 use driftless_tests::peers::failure::Failure;
 

@@ -3,7 +3,7 @@
 //! A period ends with the block that closes a slot of stream 0. On saturated links these blocks are evenly
 //! spaced, whatever the CPUs do in between; otherwise they follow the steps.
 
-use driftless::cli::report::{Line, Report};
+use driftless::report::{Line, Report};
 
 /// What one peer did in the periods that count.
 #[derive(Debug, Clone, PartialEq)]
@@ -110,7 +110,7 @@ fn waited(lines: &[Line], from: f64, to: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use driftless::cli::report::ClosedSlot;
+    use driftless::report::ClosedSlot;
     use driftless_protocol::basics::identity::Hash;
 
     use super::*;

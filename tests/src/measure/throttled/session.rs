@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use driftless::cli::report::Line;
-use driftless::founding::terms::Overrides;
+use driftless::report::Line;
+use driftless_presets::presets::Overrides;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::method::MethodName;
 use driftless_tests::hosts::{Direction, Internet, Link, Traffic};

@@ -18,8 +18,10 @@ use crate::creation::source::schema::NOISY;
 use crate::creation::tables::{self, MOMENTS};
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
-use crate::terminal::output::{Output, bytes, columns};
+use crate::terminal::output::Output;
 use coverage::Coverage;
+use driftless_output::table;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::tensor_table;
 use driftless_runtime::offline;
 use driftless_runtime::offline::verify::charter_of;
@@ -32,7 +34,7 @@ use record::{Record, Sent, Update};
 /// List everything that this site sent in a session, who could receive it, and the privacy budget spent.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless audit ward\n  driftless audit ward --page ward-audit.html")]
-pub struct AuditArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -74,7 +76,7 @@ fn date(seconds: u64) -> String {
 }
 
 /// Prints the report. With `--json` each update is a line, and the last line has everything else.
-pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let charter = charter_of(&folder)?;
     let data = folder.path().parent().and_then(Path::parent).unwrap_or(dir);
@@ -116,8 +118,8 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
     output.text(&title);
-    output.text(&columns(HEAD));
-    record.updates.iter().for_each(|update| output.result(update, || columns(cells(update, &record))));
+    output.text(&table(0, HEAD, record.updates.iter().map(|update| cells(update, &record))));
+    record.updates.iter().for_each(|update| output.object(update));
     let ledger = ledger.as_ref();
     let (sampling_rate, steps) = ledger.and_then(Ledger::sampling).unzip();
     let object = json!({

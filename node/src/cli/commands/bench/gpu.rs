@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use super::{Options, pytorch};
 use crate::error::CommandError;
 use crate::terminal::files;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_output::table;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::gpu_driver;
 
 pub(super) async fn run(
@@ -107,10 +109,14 @@ fn object_of(report: &GpuBenchReport, options: &Options, batch: usize, matrices:
 }
 
 fn text_of(report: &GpuBenchReport) -> String {
-    let mut text = format!(
+    let kernels = report.kernels.iter().map(|(name, kernel)| {
+        let speed = if kernel.gflops > 0.0 { format!("{:.1}", kernel.gflops) } else { String::new() };
+        [name.to_string(), kernel.count.to_string(), format!("{:.3}", kernel.seconds * 1e3), speed]
+    });
+    format!(
         "{}\n{:.0} tokens per second, {:.2} of peak matrix multiplication throughput ({:.1} GFLOP/s); \
          memory bandwidth {:.1} GB/s\n{} dispatches per step, {:.1} us of overhead each, submitted in {:.2} \
-         ms; {} of GPU memory\n{:<28} {:>6} {:>10} {:>10}",
+         ms; {} of GPU memory\n{}",
         report.adapter,
         report.tokens_per_second,
         report.ceiling_share,
@@ -120,14 +126,6 @@ fn text_of(report: &GpuBenchReport) -> String {
         report.dispatch_seconds * 1e6,
         report.submit_seconds * 1e3,
         bytes(report.allocated.1),
-        "kernel",
-        "count",
-        "ms/step",
-        "GFLOP/s",
-    );
-    for (name, kernel) in &report.kernels {
-        let speed = if kernel.gflops > 0.0 { format!("{:.1}", kernel.gflops) } else { String::new() };
-        text += &format!("\n{name:<28} {:>6} {:>10.3} {speed:>10}", kernel.count, kernel.seconds * 1e3);
-    }
-    text
+        table(1, ["kernel", "count", "ms/step", "GFLOP/s"], kernels),
+    )
 }

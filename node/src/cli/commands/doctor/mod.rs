@@ -15,7 +15,8 @@ use serde::Serialize;
 use crate::daemon::limits::Limits;
 use crate::error::CommandError;
 use crate::terminal::hints::with_dir;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::{advice, gpu_driver};
 use driftless_runtime::session::node::clock;
 use driftless_runtime::store::Folder;
@@ -28,7 +29,7 @@ const LITTLE_DISK: u64 = 2_000_000_000;
 /// The network checks contact only your router, your STUN server, your bootstrap nodes and your sessions' peers.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless doctor\n  driftless doctor --bootstrap boot.example.org")]
-pub struct DoctorArguments {
+pub(crate) struct Options {
     /// A bootstrap node or peer to test the network against: HOST:PORT or a multiaddress.
     #[arg(long, value_name = "ADDRESS")]
     bootstrap: Vec<String>,
@@ -46,7 +47,7 @@ enum Verdict {
 /// A verdict, with its reason and remedy.
 type Finding = (Verdict, String);
 
-pub(crate) async fn run(options: &DoctorArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::create(dir)?;
     let mut failed = Vec::new();
     let mut report = |check: &'static str, (verdict, text): Finding| {

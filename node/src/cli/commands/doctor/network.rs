@@ -10,7 +10,7 @@ use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
 use crate::daemon::saved;
-use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::daemon::settings::Settings;
 use crate::error::CommandError;
 use driftless_network::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
 use driftless_runtime::session::node::{Listen, NodeError, Reach, known_members};
@@ -26,7 +26,8 @@ pub(super) async fn check(
 ) -> Result<[(&'static str, Finding); 6], CommandError> {
     let sessions = folder.sessions()?;
     let settings = Settings { bootstrap: typed.to_vec(), ..Settings::default() };
-    let (config, proxy) = SettingsWithProxy::from(settings).resolve(folder.path().to_owned())?;
+    let config = settings.resolve(folder.path().to_owned())?;
+    let proxy = &config.node.proxy;
     let mut targets = config.bootstrap.concat();
     if targets.is_empty() {
         let addresses =
@@ -41,7 +42,7 @@ pub(super) async fn check(
     let (by_udp, by_tcp) = tokio::try_join!(observed(&udp, None), observed(&tcp, proxy.clone()))?;
     let untested =
         || (Verdict::Unknown, "there is no peer to test it against; name one with --bootstrap".to_owned());
-    let (reach, has_peers) = super::reach::check(folder, &config, proxy.clone()).await;
+    let (reach, has_peers) = super::reach::check(folder, &config).await;
     let silent = |suspects: &str| match has_peers && config.bootstrap.is_empty() {
         true => (
             Verdict::Unknown,

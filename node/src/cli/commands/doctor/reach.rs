@@ -4,14 +4,13 @@ use super::{Finding, Verdict};
 use crate::daemon::reach::{self, Changes};
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use driftless_network::control::Proxy;
 use driftless_runtime::session::node::{Node, NodeOptions};
 use driftless_runtime::store::Folder;
 
 /// Also returns whether a node is running and has peers.
-pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>) -> (Finding, bool) {
+pub(super) async fn check(folder: &Folder, config: &Config) -> (Finding, bool) {
     let (verdict, condition) = match folder.lock() {
-        Ok(_lock) => (of_stand_in(folder, config, proxy).await, "once a session runs, "),
+        Ok(_lock) => (of_stand_in(folder, config).await, "once a session runs, "),
         Err(_) => (reach::ask(folder, None, Changes::default()).await, ""),
     };
     let has_peers =
@@ -30,24 +29,18 @@ pub(super) async fn check(folder: &Folder, config: &Config, proxy: Option<Proxy>
 }
 
 /// Briefly runs a node with the folder's port and settings, but with a throwaway key and no session.
-async fn of_stand_in(
-    folder: &Folder,
-    config: &Config,
-    proxy: Option<Proxy>,
-) -> Result<reach::Verdict, CommandError> {
-    let stun = reach::stun_server(config, proxy.is_some())?;
+async fn of_stand_in(folder: &Folder, config: &Config) -> Result<reach::Verdict, CommandError> {
+    let stun = reach::stun_server(config)?;
     let dir = tempfile::tempdir_in(folder.path()).map_err(crate::terminal::files::failed(folder.path()))?;
     if let Some(port) = folder.port()? {
         Folder::create(dir.path())?.keep_port(port)?;
     }
-    let has_proxy = proxy.is_some();
-    let node =
-        Node::start_behind(NodeOptions { dir: dir.path().into(), ..config.node.clone() }, proxy).await?;
+    let node = Node::start(NodeOptions { dir: dir.path().into(), ..config.node.clone() }).await?;
     if let Some(when) = reach::when_to_ask_router(folder, config) {
-        node.ask_router_when(when).await;
+        node.ask_router(when).await;
     }
     node.enter(config.bootstrap.clone()).await;
     let exposure = node.exposure(stun).await;
     node.shutdown().await;
-    Ok(reach::Verdict::new(exposure, folder, config, has_proxy))
+    Ok(reach::Verdict::new(exposure, folder, config))
 }

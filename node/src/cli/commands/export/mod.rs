@@ -29,9 +29,6 @@ use crate::terminal::output::Output;
 use driftless_runtime::engine::{map_base, shape_of, trained_shape_of};
 use driftless_runtime::offline::Offline;
 
-#[doc(hidden)]
-pub use crate::cli::released::ExportArguments;
-
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
 /// safetensors, and the model of a training script as safetensors.
 #[derive(Debug, Clone, Default, Args)]
@@ -68,7 +65,7 @@ pub(crate) struct Options {
 
 /// The data type of exported weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum NumberType {
+pub(crate) enum NumberType {
     /// float32.
     F32,
     /// bfloat16.

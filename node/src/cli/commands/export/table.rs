@@ -2,7 +2,7 @@
 
 use driftless_compute::Data;
 use driftless_protocol::agreed::manifest::Schema;
-use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx_as, output_name};
+use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx, output_name};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
@@ -67,7 +67,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
     let dialect = Reading::of(&offline.charter.manifest, None).dialect;
     let reading = Reading { dialect, ..TableSettings::read(&offline.folder)?.reading() };
-    put(MODEL, &onnx_as(&schema, &reading, &layers, class_shares.as_deref(), &about))?;
+    put(MODEL, &onnx(&schema, &reading, &layers, class_shares.as_deref(), &about))?;
     put(WEIGHTS, &weights(offline)?)?;
     let (pooled, equations) = (Pooled::read(offline), coefficients::equations(&schema, &layers));
     let terms = json!({

@@ -17,9 +17,10 @@ use crate::daemon::limits::memory_limit;
 use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::pytorch::Choice;
-use crate::terminal::output::{Output, bytes};
+use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::budget::Budget;
-use driftless_runtime::engine::{shape_of, total_memory};
+use driftless_runtime::engine::{memory, shape_of};
 
 /// Returns a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
 pub(super) fn check(
@@ -49,7 +50,7 @@ pub(super) fn check(
     }
     let costs = short(manifest, &expected, likely.count(), need.bytes);
     let limits =
-        Limits { memory: total_memory().map(|total| total.saturating_sub(dataset_memory)), disk: None };
+        Limits { memory: memory::total().map(|total| total.saturating_sub(dataset_memory)), disk: None };
     let plan = plan(manifest, &around);
     let misfits: Vec<String> =
         misfits(manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();

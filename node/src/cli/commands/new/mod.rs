@@ -22,7 +22,7 @@ use crate::creation::{disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
-use crate::daemon::settings::SettingsWithProxy;
+use crate::daemon::settings::Settings;
 use crate::daemon::{reach, saved};
 use crate::error::{CommandError, no_privacy};
 use crate::pytorch;
@@ -35,17 +35,7 @@ use driftless_runtime::session::node::adopt_texts;
 use driftless_runtime::session::node::create_folder;
 use driftless_runtime::store::{Folder, SessionFolder};
 
-pub use options::PacingName;
-pub(crate) use options::{Options, TableFlags};
-
-#[doc(hidden)]
-pub use crate::cli::released::NewArguments;
-
-#[doc(hidden)]
-pub mod table {
-    pub use crate::cli::flags::GapsName;
-    pub use crate::cli::released::TableArguments;
-}
+pub(crate) use options::{Options, PacingName, TableFlags};
 
 /// Creates a session and runs it until it ends or is stopped.
 pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {
@@ -57,7 +47,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let options = &Options { data: paths, ..options.clone() };
     let mut request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
     let all = typed.or_those_of(&dir)?;
-    let engine = (all.engine.unwrap_or_default(), &all.settings.device.unwrap_or_default());
+    let engine = (all.engine.unwrap_or_default(), &all.device.unwrap_or_default());
     recipe::adopt(&mut request, engine, (&hub, &dir), output).await?;
     if let Source::Pretrained(model) = &request.source {
         model
@@ -67,8 +57,8 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         request.source = Source::Pretrained(model.fetch(Files::All, &hub, Some(&request)).await?);
     }
     // The creator stays a candidate, so that it can be elected again.
-    typed.settings.stand = Some(true);
-    let (config, proxy) = typed.resolve(dir)?;
+    typed.stand = Some(true);
+    let config = typed.resolve(dir)?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;
         let created = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?;
@@ -77,7 +67,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
-    let host = Host::start(&typed, &config, proxy, output).await?;
+    let host = Host::start(&typed, &config, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
     let Created { session: created, budget, has_default_end, dataset_memory, mut outlook, .. } =
         create(options, &request, folder, scratch.path(), output)?;
@@ -97,7 +87,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     warn_of_bytes(&manifest, output);
     let own = folder.session(created.manifest.id());
     let pytorch =
-        pytorch::choose(&manifest, &own, all.engine, (&config.compute.device, config.stand)).await?;
+        pytorch::choose(&manifest, &own, config.engine, (&config.compute.device, config.stand)).await?;
     outlook.details.extend(estimate::gpu_memory(&manifest, &config, pytorch, output));
     let parent = if let Source::Parent(parent) = &request.source { Some(&parent.folder) } else { None };
     host.check_inheritance(parent)?;
@@ -186,20 +176,19 @@ async fn start(
     let mut foreground = match host {
         Host::Own(foreground) => foreground,
         Host::Other(node) => {
-            node.open(own, &SettingsWithProxy::default(), false, output).await?;
-            // A node of an earlier release gives no verdict.
-            let verdict = reach::ask(&node.folder, Some(short(session)), Default::default()).await.ok();
+            node.open(own, &Settings::default(), false, output).await?;
+            let verdict = reach::ask(&node.folder, Some(short(session)), Default::default()).await?;
             for answer in ask(&node.folder, Question::new(Verb::Invite, Some(short(session)))).await? {
                 output.line(&created(text_of(&answer, "invitation")), &Progress::hidden());
             }
-            verdict.iter().for_each(|verdict| verdict.say(output));
+            verdict.say(output);
             return Ok(());
         }
     };
     if outlook::shows_details(output) {
         foreground.say_started();
     }
-    foreground.add(own, SettingsWithProxy::default(), false)?;
+    foreground.add(own, Settings::default(), false)?;
     let status = foreground.open(session).await?;
     let verdict = foreground.first_verdict().await;
     foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));

@@ -304,7 +304,7 @@ pub(crate) struct TableFlags {
 
 /// Whether a round waits for stragglers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PacingName {
+pub(crate) enum PacingName {
     /// All peers take the same number of steps, and each round waits for all of them.
     Uniform,
     /// Slots close without waiting for stragglers.

@@ -9,7 +9,7 @@ use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::Model;
-use driftless_tables::Choices;
+use driftless_tables::SchemaOptions;
 
 use super::{Options, PacingName, TableFlags};
 use crate::creation::config::{Overrides, TermsError};
@@ -292,8 +292,14 @@ impl TableFlags {
             map,
             ..
         } = self.clone();
-        let choices =
-            Choices { ignored: ignore, categorical, numeric, group, one_vs_rest, ..Choices::default() };
+        let choices = SchemaOptions {
+            ignored: ignore,
+            categorical,
+            numeric,
+            group,
+            one_vs_rest,
+            ..SchemaOptions::default()
+        };
         TableOptions {
             schema,
             label,
@@ -306,7 +312,7 @@ impl TableFlags {
     }
 }
 
-/// Parses `sole-voter` (or its alias `steward`), `named:KEY,...` or `elected`.
+/// Parses `sole-voter`, `named:KEY,...` or `elected`.
 fn voters(text: &str) -> Result<Voters, CommandError> {
     let key = |text: &str| {
         PeerKey::from_hex(text.trim()).ok_or_else(|| {
@@ -316,7 +322,7 @@ fn voters(text: &str) -> Result<Voters, CommandError> {
         })
     };
     match text.split_once(':') {
-        None if matches!(text, "sole-voter" | "steward") => Ok(Voters::Sole),
+        None if text == "sole-voter" => Ok(Voters::Sole),
         None if text == "elected" => Ok(Voters::Elected),
         Some(("named", list)) => {
             let mut keys = list.split(',').map(key).collect::<Result<Vec<_>, _>>()?;
@@ -336,9 +342,7 @@ mod tests {
 
     #[test]
     fn committees_are_parsed_or_rejected_with_a_message() {
-        for name in ["sole-voter", "steward"] {
-            assert_eq!(voters(name).unwrap(), Voters::Sole);
-        }
+        assert_eq!(voters("sole-voter").unwrap(), Voters::Sole);
         assert_eq!(voters("elected").unwrap(), Voters::Elected);
         let mut keys =
             [1, 2].map(|seed| driftless_protocol::basics::identity::Signer::from_seed([seed; 32]).key());

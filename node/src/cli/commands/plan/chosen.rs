@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::creation::forecast;
 use crate::creation::request::Request;
 use crate::creation::whole_job::WholeJob;
-use crate::terminal::output::{Output, bytes, duration};
+use crate::terminal::output::{Output, duration};
+use driftless_protocol::basics::quantity::bytes;
 
 /// Prints what `new` chooses, unless that exceeds the peers' memory or disk. Returns it as JSON.
 pub(super) fn print_default(

@@ -37,9 +37,6 @@ use driftless_protocol::basics::quantity::size;
 use driftless_runtime::privacy::Terms;
 use shown::{object, text};
 
-#[doc(hidden)]
-pub use crate::cli::released::PlanArguments;
-
 pub(super) const NONE_FITS: &str = "No similar configuration fits";
 
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.

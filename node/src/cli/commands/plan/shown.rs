@@ -2,11 +2,26 @@
 
 use std::time::Duration;
 
+use driftless_output::table;
 use driftless_protocol::planner::{Circumstances, Peers, Role, measured_loss};
 use serde_json::{Value, json};
 
 use super::{Options, Planned};
-use crate::terminal::output::{bytes, duration};
+use crate::terminal::output::duration;
+use driftless_protocol::basics::quantity::bytes;
+
+const ROLE_HEAD: [&str; 10] = [
+    "method",
+    "role",
+    "sent/round",
+    "recv./round",
+    "+ control",
+    "+ control",
+    "sent",
+    "received",
+    "memory",
+    "disk",
+];
 
 /// The roles that at least one peer has.
 fn roles(around: &Circumstances) -> impl Iterator<Item = Role> {
@@ -65,6 +80,10 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };
     // The losses were measured with this model.
     let has_loss = options.model == "gpt:tiny";
+    let loss = if has_loss { "loss" } else { "" };
+    let head = ["method", "H", "streams", "update", "mean", "exchange", "overlap", "counted", "time", loss];
+    let role_rows =
+        planned.iter().flat_map(|planned| roles(&planned.around).map(|role| role_row(planned, role)));
     let mut lines = vec![
         format!(
             "{}, {} parameters, {} tokens; {contributors} peers train, {voters} of them vote{followers}",
@@ -81,41 +100,11 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
             planned[0].manifest.model.context()
         ),
         String::new(),
-        format!(
-            "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>9}{:>14}{:>7}",
-            "method",
-            "H",
-            "streams",
-            "update",
-            "mean",
-            "exchange",
-            "overlap",
-            "counted",
-            "time",
-            if has_loss { "loss" } else { "" }
-        )
-        .trim_end()
-        .into(),
+        table(1, head, planned.iter().map(|planned| row(planned, &around.peers, has_loss))),
+        String::new(),
+        table(2, ROLE_HEAD, role_rows),
+        String::new(),
     ];
-    lines.extend(planned.iter().map(|planned| row(planned, &around.peers, has_loss)));
-    lines.push(String::new());
-    lines.push(format!(
-        "{:<18}{:<12}{:>12}{:>12}{:>11}{:>11}{:>11}{:>11}{:>10}{:>10}",
-        "method",
-        "role",
-        "sent/round",
-        "recv./round",
-        "+ control",
-        "+ control",
-        "sent",
-        "received",
-        "memory",
-        "disk"
-    ));
-    lines.extend(
-        planned.iter().flat_map(|planned| roles(&planned.around).map(|role| role_row(planned, role))),
-    );
-    lines.push(String::new());
     for Planned { name, plan, .. } in planned {
         let a_day = plan.roles.voter.disk.written_a_day;
         if a_day > around.writes_per_day {
@@ -133,34 +122,32 @@ pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
     lines.join("\n").trim_end().to_owned() + "\n"
 }
 
-fn row(planned: &Planned, peers: &Peers, has_loss: bool) -> String {
+fn row(planned: &Planned, peers: &Peers, has_loss: bool) -> [String; 10] {
     let Planned { name, manifest, plan, .. } = planned;
     let pace = &plan.pace;
     let loss = measured_loss(name.as_str()).map_or("-".into(), |loss| format!("{loss:.2}"));
-    let loss = if has_loss { format!("{loss:>7}") } else { String::new() };
-    format!(
-        "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>8.1}%{:>14}{loss}",
-        name.as_str(),
-        plan.steps,
-        plan.blobs.len(),
+    [
+        name.as_str().into(),
+        plan.steps.to_string(),
+        plan.blobs.len().to_string(),
         bytes(plan.largest_blob()),
-        if manifest.combine.encoding().is_some() { "encoded" } else { "exact" },
+        if manifest.combine.encoding().is_some() { "encoded" } else { "exact" }.into(),
         seconds(pace.exchange),
         seconds(pace.covered),
-        100.0 * plan.counted_share(peers),
+        format!("{:.1}%", 100.0 * plan.counted_share(peers)),
         long(pace.seconds),
-    )
+        if has_loss { loss } else { String::new() },
+    ]
 }
 
-fn role_row(planned: &Planned, role: Role) -> String {
+fn role_row(planned: &Planned, role: Role) -> [String; 10] {
     let Planned { name, plan, .. } = planned;
     let needs = plan.roles.of(role);
     let size = |count: f64| bytes(count as u64);
     let (sent, received) = plan.total(role);
-    format!(
-        "{:<18}{:<12}{:>12}{:>12}{:>11}{:>11}{:>11}{:>11}{:>10}{:>10}",
-        name.as_str(),
-        role.as_str(),
+    [
+        name.as_str().into(),
+        role.as_str().into(),
         size(needs.bytes.blobs_sent),
         size(needs.bytes.blobs_received),
         size(needs.bytes.control_sent),
@@ -169,7 +156,7 @@ fn role_row(planned: &Planned, role: Role) -> String {
         size(received),
         bytes(needs.memory.total()),
         bytes(needs.disk.total()),
-    )
+    ]
 }
 
 /// Formats a duration with a suitable unit.

@@ -14,7 +14,7 @@ use driftless_runtime::session::wait::Matter;
 
 /// What does not change during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// Peers.
     pub peers: usize,
     /// Tokens of one inner step of one peer.
@@ -31,7 +31,7 @@ pub struct Facts {
 
 /// A counter that keeps its total across process restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counter {
+pub(crate) struct Counter {
     earlier: u64,
     now: u64,
 }
@@ -46,14 +46,14 @@ impl Counter {
     }
 
     /// The sum over all processes so far.
-    pub fn total(self) -> u64 {
+    pub(crate) fn total(self) -> u64 {
         self.earlier + self.now
     }
 }
 
 /// The reported state of one peer.
 #[derive(Debug, Clone, Default)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// Its key, once it started.
     pub key: Option<PeerKey>,
     /// What it is doing.
@@ -97,31 +97,31 @@ struct Trained {
 
 impl Peer {
     /// Tokens trained per second, from its first report of training to its last.
-    pub fn tokens_per_second(&self, facts: Facts) -> f64 {
+    pub(crate) fn tokens_per_second(&self, facts: Facts) -> f64 {
         let Some(Trained { first, last }) = self.trained else { return 0.0 };
         let seconds = last.1.saturating_sub(first.1).as_secs_f64();
         if seconds > 0.0 { ((last.0 - first.0) * facts.tokens_per_step) as f64 / seconds } else { 0.0 }
     }
 
     /// Bytes sent from the first announcement to its last block.
-    pub fn bytes_sent(&self) -> u64 {
+    pub(crate) fn bytes_sent(&self) -> u64 {
         self.at_head.0.saturating_sub(self.sent_before)
     }
 
     /// Disk usage from the first announcement (or the last restart) to its last block.
-    pub fn disk_use(&self) -> DiskUse {
+    pub(crate) fn disk_use(&self) -> DiskUse {
         self.disk_at_head.since(self.disk_before)
     }
 
     /// Bytes received until its last block.
-    pub fn bytes_received(&self) -> u64 {
+    pub(crate) fn bytes_received(&self) -> u64 {
         self.at_head.1
     }
 }
 
 /// A block as the peers reported it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Height {
+pub(crate) struct Height {
     /// The digest that each peer reported, if it did.
     pub digests: Vec<Option<Hash>>,
     /// Tokens counted so far.
@@ -134,7 +134,7 @@ pub struct Height {
 
 impl Height {
     /// The digest, if every peer reported the same.
-    pub fn agreed(&self) -> Option<Hash> {
+    pub(crate) fn agreed(&self) -> Option<Hash> {
         let first = self.digests.first().copied().flatten()?;
         self.digests.iter().all(|digest| *digest == Some(first)).then_some(first)
     }
@@ -142,7 +142,7 @@ impl Height {
 
 /// How long a slot took.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SlotTimes {
+pub(crate) struct SlotTimes {
     /// When its first contribution was announced.
     pub announced: Duration,
     /// When the last peer applied the block that closed it.
@@ -151,7 +151,7 @@ pub struct SlotTimes {
 
 /// Everything reported so far.
 #[derive(Debug, Clone)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// What does not change.
     pub facts: Facts,
     /// The peers.
@@ -172,7 +172,7 @@ pub struct Totals {
 
 impl Totals {
     /// Nothing reported yet.
-    pub fn new(facts: Facts) -> Totals {
+    pub(crate) fn new(facts: Facts) -> Totals {
         let starting = Peer { state: "starting".into(), ..Peer::default() };
         Totals {
             facts,
@@ -187,7 +187,7 @@ impl Totals {
     }
 
     /// Records that a peer's process restarted, which resets its counters.
-    pub fn restarted(&mut self, peer: usize) {
+    pub(crate) fn restarted(&mut self, peer: usize) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.sent.restart();
             peer.received.restart();
@@ -199,7 +199,7 @@ impl Totals {
     }
 
     /// Processes a peer's event at time `now`. Returns the height, if all peers have now reached it.
-    pub fn take(&mut self, index: usize, line: &Line, now: Duration) -> Option<u64> {
+    pub(crate) fn take(&mut self, index: usize, line: &Line, now: Duration) -> Option<u64> {
         let peer = self.peers.get_mut(index)?;
         let sent_before = peer.sent.total();
         peer.sent.set(line.bytes_sent);
@@ -302,12 +302,12 @@ impl Totals {
     }
 
     /// Tokens counted so far.
-    pub fn tokens(&self) -> u64 {
+    pub(crate) fn tokens(&self) -> u64 {
         self.heights.last_key_value().map_or(0, |(_, block)| block.tokens)
     }
 
     /// Describes the progress of a session that was stopped early.
-    pub fn so_far(&self) -> String {
+    pub(crate) fn so_far(&self) -> String {
         let height = self.heights.last_key_value().map_or(0, |(height, _)| *height);
         let digests = match self.contradictions.as_slice() {
             [] => "with matching digests at every height".to_string(),
@@ -317,7 +317,7 @@ impl Totals {
     }
 
     /// Encoded bytes of all counted contributions.
-    pub fn counted_bytes(&self) -> u64 {
+    pub(crate) fn counted_bytes(&self) -> u64 {
         self.heights.values().map(|block| block.counted_bytes).sum()
     }
 }

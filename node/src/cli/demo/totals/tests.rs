@@ -8,11 +8,11 @@ use super::{Facts, Peer, Totals};
 use crate::terminal::report::{ClosedSlot, Line, Report};
 use driftless_network::disk_use::DiskUse;
 
-pub fn facts(peers: usize) -> Facts {
+pub(crate) fn facts(peers: usize) -> Facts {
     Facts { peers, tokens_per_step: 768, parameters: 834_304, stop_at: 1_000_000, rows: false, silos: false }
 }
 
-pub fn block(height: u64, digest: &[u8], sent: u64) -> Line {
+pub(crate) fn block(height: u64, digest: &[u8], sent: u64) -> Line {
     let closed = vec![ClosedSlot { stream: 0, ordinal: height as u32 - 1, counted: 2 }];
     let report = Report::Block {
         height,
@@ -26,7 +26,7 @@ pub fn block(height: u64, digest: &[u8], sent: u64) -> Line {
     Line { bytes_sent: sent, bytes_received: sent, ..Line::new(report) }
 }
 
-pub fn announced(sent: u64) -> Line {
+pub(crate) fn announced(sent: u64) -> Line {
     let report = Report::Announced { stream: 0, ordinal: 0, root: Hash::default(), length: 50 };
     Line { bytes_sent: sent, ..Line::new(report) }
 }

@@ -67,14 +67,9 @@ impl Exposure {
 }
 
 impl Node {
-    /// Starts asking the home router, if there is one, to forward this peer's ports once a peer outside has seen it.
-    pub fn ask_router(&self) {
-        self.start_forwarding(When::Seen);
-    }
-
-    /// Changes when the router is asked. A change removes the present mappings first.
+    /// Asks the home router, if there is one, to forward this peer's ports. A change of `when` removes the present mappings first.
     #[doc(hidden)]
-    pub async fn ask_router_when(&self, when: When) {
+    pub async fn ask_router(&self, when: When) {
         let other = self
             .inner
             .forwarding
@@ -84,10 +79,6 @@ impl Node {
         if let Some(task) = other {
             task.stop().await;
         }
-        self.start_forwarding(when);
-    }
-
-    fn start_forwarding(&self, when: When) {
         let Inner { control, router, data_ports, seed, forwarding, .. } = &*self.inner;
         let mut task = forwarding.lock().unwrap_or_else(PoisonError::into_inner);
         task.get_or_insert_with(|| {

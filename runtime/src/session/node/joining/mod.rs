@@ -140,35 +140,7 @@ pub struct JoinHooks<'a, 'b> {
 impl Node {
     /// Fetches the manifest and the files of the invitation's session (or takes `data`, whose
     /// hashes must match) and makes its folder.
-    pub async fn join(
-        &self,
-        invitation: &Invitation,
-        data: Vec<PathBuf>,
-        caps: Caps,
-        progress: &mut (dyn FnMut(JoinProgress) + Send),
-    ) -> Result<Hash, NodeError> {
-        let reading = Reading { columns: &[], note: &|line| tracing::info!("{line}") };
-        let outage = |has_begun| tracing::info!("{}", outage_note(has_begun));
-        self.join_reading(invitation, data, reading, caps, progress, &outage).await
-    }
-
-    /// [`Node::join_with`] without another source of the model.
-    #[doc(hidden)]
-    pub fn join_reading<'a>(
-        &'a self,
-        invitation: &'a Invitation,
-        data: Vec<PathBuf>,
-        reading: Reading<'a>,
-        caps: Caps,
-        progress: &'a mut (dyn FnMut(JoinProgress) + Send),
-        outage: &'a (dyn Fn(bool) + Sync),
-    ) -> BoxFuture<'a, Result<Hash, NodeError>> {
-        self.join_with(invitation, data, reading, caps, JoinHooks { progress, outage, model: None })
-    }
-
-    /// [`Node::join`] with all its options.
-    #[doc(hidden)]
-    pub fn join_with<'a, 'b: 'a>(
+    pub fn join<'a, 'b: 'a>(
         &'a self,
         invitation: &'a Invitation,
         data: Vec<PathBuf>,
@@ -219,7 +191,9 @@ impl Node {
             }
             let this = self.clone();
             let is_public = !charter.manifest.data.is_private();
-            let made = tokio::task::spawn_blocking(move || this.found(&manifest, &files)).await;
+            let made =
+                tokio::task::spawn_blocking(move || super::create_folder(this.folder(), &manifest, &files))
+                    .await;
             if is_public {
                 // The files are stored as blobs now.
                 let _ = std::fs::remove_dir_all(self.inner.folder.session(session).path().join(OWN_TEXTS));
