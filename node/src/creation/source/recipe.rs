@@ -112,14 +112,10 @@ pub(crate) async fn adopt(
         tensors: folder.path().join("tensors.safetensors"),
         samples: found.samples,
         group_size: 1,
-        outer_learning_rate: None,
-        outer_momentum: None,
         corrects_drift: request.overrides.method.is_none(),
         scales_rates: true,
-        best_metric: None,
-        maximize: false,
-        patience: None,
         recipe: Some(Box::new(Prepared { recipe, inputs, folder })),
+        ..Script::default()
     });
     Ok(())
 }

@@ -17,6 +17,7 @@ use crate::terminal::files;
 use driftless_runtime::session::node::SessionFiles;
 
 /// A script's model and dataset.
+#[derive(Default)]
 pub(crate) struct Script {
     /// A safetensors file with the initial parameters.
     pub tensors: PathBuf,

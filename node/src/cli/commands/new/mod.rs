@@ -3,8 +3,8 @@
 mod estimate;
 mod introduction;
 mod options;
-mod repeated;
 mod request;
+mod table;
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ use driftless_runtime::session::node::adopt_texts;
 use driftless_runtime::session::node::create_folder;
 use driftless_runtime::store::{Folder, SessionFolder};
 
-pub(crate) use options::{Options, PacingName, TableFlags};
+pub(crate) use options::Options;
 
 /// Creates a session and runs it until it ends or is stopped.
 pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {

@@ -1,17 +1,37 @@
-//! The flags of `driftless new`. Those without a heading are the everyday ones, which `-h` shows.
+//! The flags of `driftless new`, the sessions that can use each, and where each goes in a [`Request`].
+//!
+//! Those without a heading are the everyday ones, which `-h` shows.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
 use driftless_presets::NamedMethod;
+use driftless_presets::settings::ExpectedPeers;
+use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::quantity;
-use driftless_protocol::method::Combine;
 use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{Combine, MethodName};
+use driftless_protocol::model::Model;
 
+use super::request::voters;
+use super::table::TableFlags;
 use crate::cli::commands::EarlierFlags;
 use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
-use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, ValidationFlag, base_bits};
+use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, ValidationFlag, base_bits};
+use crate::creation::config::{Overrides, TermsError};
+use crate::creation::request::{Request, Sites};
+use crate::creation::source::manifest_file::ManifestFile;
+use crate::creation::source::model::Untrained;
+use crate::creation::source::parent::{self, Parent};
+use crate::creation::source::pretrained::Pretrained;
+use crate::creation::source::script::Script;
+use crate::creation::source::table::TableModel;
+use crate::creation::source::texts::TextOptions;
+use crate::creation::source::{Scope, Source};
+use crate::creation::tables::{self, Wanted};
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 use driftless_network::bandwidth::Rate;
 
 /// Create a session, print its invitation and start training.
@@ -244,62 +264,200 @@ pub(crate) struct Options {
     pub patience: Option<u16>,
 }
 
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct TableFlags {
-    /// Keep the data here; each site brings its own.
-    ///
-    /// This creates a federated session.
-    #[arg(long)]
-    pub private: bool,
-    /// The column to predict [default: a column called label, target, class, y, diagnosis or outcome,
-    /// otherwise the last one if it holds classes].
-    #[arg(help_heading = "Tables", long, value_name = "NAME")]
-    pub label: Option<String>,
-    /// Additional classes that occur at other sites but not in this table.
-    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub classes: Vec<String>,
-    /// A TOML file that describes the columns, as `driftless schema` writes it [default: inferred from the data].
-    #[arg(help_heading = "Tables", long, value_name = "FILE", conflicts_with = "label")]
-    pub schema: Option<PathBuf>,
-    /// What to do with rows that have missing values [default: refuse; fill if the table marks them with ?].
-    #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
-    pub gaps: Option<GapsName>,
-    /// Predict a rare class as soon as its probability exceeds its frequency, so that all classes count equally. The
-    /// probabilities do not change.
-    #[arg(help_heading = "Tables", long)]
-    pub balance: bool,
-    /// Columns to leave out.
-    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub ignore: Vec<String>,
-    /// Columns that hold categories or codes, even if they look like numbers or identifiers.
-    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub categorical: Vec<String>,
-    /// Columns that hold measurements, even if they look like identifiers or codes.
-    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub numeric: Vec<String>,
-    /// The column that names each row's subject, such as a patient. All rows of a subject are used either for training or
-    /// for validation. Its values stay on this machine.
-    #[arg(help_heading = "Tables", long, value_name = "NAME", conflicts_with = "schema")]
-    pub group: Option<String>,
-    /// Learn to tell this class of the label from all others.
-    #[arg(help_heading = "Tables", long, value_name = "CLASS", conflicts_with_all = ["schema", "classes"])]
-    pub one_vs_rest: Option<String>,
-    /// The sheet to read from each workbook [default: the first visible one that holds a table].
-    #[arg(help_heading = "Tables", long, value_name = "NAME")]
-    pub sheet: Option<String>,
-    /// Give a column of this site's private table another name in the session. This may be repeated.
-    #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = crate::cli::flags::renaming, requires = "private")]
-    pub rename: Vec<(String, String)>,
-    /// Read a value of this site's private table as another one, or as missing if VALUE is empty. This may be repeated.
-    #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = crate::cli::flags::mapping, requires = "private")]
-    pub map: Vec<[String; 3]>,
-    /// Weight all sites equally instead of by their number of rows.
-    #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
-    pub equal: bool,
-    /// Start training only when this many members or sites have joined, including this one [default: 2 for a private table
-    /// without an end, and with a privacy budget; otherwise 1].
-    #[arg(help_heading = "Sites", long = "min-sites", visible_alias = "min-members", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub start_with: Option<u16>,
+impl Options {
+    /// The session that these flags ask for, if it starts from `source`.
+    pub(super) fn request_from(&self, source: Source, output: Output) -> Result<Request, CommandError> {
+        let Options { period, learning_rate, batch, gamma, proximal, combine, .. } = *self;
+        let mut peers = ExpectedPeers::default();
+        (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
+        (peers.voter_up, peers.voter_down, peers.spread) = (self.voter_up, self.voter_down, self.spread);
+        (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
+        let (method, codec) = self.method_and_codec()?;
+        let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
+        let mut request = Request {
+            name: self.name.clone(),
+            source,
+            data: driftless_compute::with_labels(&self.data),
+            hub_datasets: Vec::new(),
+            validation: self.validation.value.clone(),
+            seed: self.seed,
+            voters: self.committee.as_deref().map(voters).transpose()?,
+            seats: self.seats,
+            is_open: self.open,
+            sites: Sites {
+                are_private: self.table.private,
+                have_equal_weights: self.table.equal,
+                minimum: self.table.start_with,
+            },
+            named: method,
+            overrides: Overrides {
+                method: None,
+                period,
+                codec,
+                strict: false,
+                learning_rate,
+                batch,
+                budget_tokens,
+                gamma,
+                members,
+                proximal,
+                combine,
+            },
+            pacing: self.pacing.map(|name| match name {
+                PacingName::Uniform => Pacing::Uniform,
+                PacingName::Decoupled => Pacing::DECOUPLED,
+            }),
+            stop_at: self.stop_at,
+            epochs: self.epochs,
+            is_forever: self.forever,
+            privacy: self.privacy.budget(),
+            peers,
+        };
+        if let Some(method) = method {
+            request.overrides = method.overrides(request.overrides)?;
+        }
+        self.check_scopes(&request, output)?;
+        match method.filter(|method| method.is_for_silos() && !self.table.private) {
+            None => Ok(request),
+            Some(method) => Err(CommandError::Usage(format!(
+                "--method {method} is for federated sessions, in which each site has its own data; add --private"
+            ))),
+        }
+    }
+
+    /// Each flag that only some sessions can use, whether it was given, and which sessions those are. The pattern names every
+    /// field, so that a new flag does not compile until it is either listed or declared to apply everywhere.
+    #[rustfmt::skip]
+    pub(super) fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
+        let Options {
+            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
+            data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
+            batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
+            voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, tensors, dataset_size,
+            group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction, no_rate_scaling,
+            table,
+        } = self;
+        let own = [
+            ("--tensors", tensors.is_some(), Scope::Script),
+            ("--from", from.is_some(), Scope::BuiltInModel),
+            ("--best", earlier.best, Scope::Parent),
+            ("--height", earlier.height.is_some(), Scope::Parent),
+            ("--model", model.is_some(), Scope::NamedModel),
+            ("--data", !data.is_empty(), Scope::Dataset),
+            ("--lora", lora.is_some(), Scope::Pretrained),
+            ("--context", context.is_some(), Scope::Pretrained),
+            ("--base-bits", base_bits.is_some(), Scope::Pretrained),
+            ("--tokenizer", tokenizer.is_some(), Scope::Tokenizer),
+            ("--column", !columns.names.is_empty(), Scope::TextColumns),
+            ("--validation", validation.value.is_some(), Scope::Validation),
+            ("--epochs", epochs.is_some(), Scope::Epochs),
+            ("--seed", seed.is_some(), Scope::Seed),
+            ("--secure-aggregation", *secure_aggregation, Scope::SecureAggregation),
+            ("--method", method.is_some(), Scope::Method),
+            ("--period", period.is_some(), Scope::Settings),
+            ("--codec", codec.is_some(), Scope::Settings),
+            ("--aggregation", combine.is_some(), Scope::Settings),
+            ("--pacing", pacing.is_some(), Scope::Settings),
+            ("--tokens", tokens.is_some(), Scope::Settings),
+            ("--stop-at", stop_at.is_some(), Scope::Settings),
+            ("--forever", *forever, Scope::Forever),
+            ("--learning-rate", learning_rate.is_some(), Scope::Settings),
+            ("--batch", batch.is_some(), Scope::Settings),
+            ("--gamma", gamma.is_some(), Scope::Settings),
+            ("--proximal", proximal.is_some(), Scope::Settings),
+            ("--committee", committee.is_some(), Scope::Settings),
+            ("--max-voters", seats.is_some(), Scope::Seats),
+            ("--open", *open, Scope::Settings),
+            ("--peer-up", peer_up.is_some(), Scope::Planner),
+            ("--peer-down", peer_down.is_some(), Scope::Planner),
+            ("--voter-up", voter_up.is_some(), Scope::Planner),
+            ("--voter-down", voter_down.is_some(), Scope::Planner),
+            ("--steps-per-second", steps_per_second.is_some(), Scope::Planner),
+            ("--tokens-per-second", tokens_per_second.is_some(), Scope::Planner),
+            ("--spread", spread.is_some(), Scope::Planner),
+            ("--dataset-size", dataset_size.is_some(), Scope::Script),
+            ("--group-size", group_size.is_some(), Scope::Script),
+            ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Script),
+            ("--maximize", maximize.is_some(), Scope::Script),
+            ("--minimize", minimize.is_some(), Scope::Script),
+            ("--patience", patience.is_some(), Scope::Script),
+            ("--no-drift-correction", *no_drift_correction, Scope::Script),
+            ("--no-rate-scaling", *no_rate_scaling, Scope::Script),
+            ("--outer-momentum", outer_momentum.is_some(), Scope::Script),
+        ];
+        [&own[..], &table.scopes()].concat()
+    }
+
+    pub(super) fn source(&self, dir: &Path) -> Result<Source, CommandError> {
+        let (model, text) = (self.model.as_deref(), self.text());
+        if let Some(path) = &self.manifest {
+            return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options())?));
+        }
+        if let Some(tensors) = self.tensors.clone() {
+            let Options { outer_learning_rate, outer_momentum, .. } = *self;
+            let (samples, group_size) = (self.dataset_size.unwrap_or(1), self.group_size.unwrap_or(1));
+            return Ok(Source::Script(Script {
+                tensors,
+                samples,
+                group_size,
+                outer_learning_rate,
+                outer_momentum,
+                corrects_drift: !self.no_drift_correction && self.method.is_none(),
+                scales_rates: !self.no_rate_scaling,
+                best_metric: self.maximize.clone().or(self.minimize.clone()),
+                maximize: self.maximize.is_some(),
+                patience: self.patience,
+                recipe: None,
+            }));
+        }
+        if let Some(from) = self.from.clone() {
+            let Some(folder) = parent::find(&from, dir)? else {
+                let Options { context, lora, base_bits: quantization, .. } = *self;
+                return Ok(Source::Pretrained(Pretrained {
+                    folder: from,
+                    context,
+                    lora,
+                    quantization,
+                    text,
+                    adapter: None,
+                }));
+            };
+            let manifest = Box::new(folder.manifest()?.manifest().clone());
+            let model = model.map(Model::named).transpose().map_err(TermsError::from)?;
+            return Ok(Source::Parent(Parent {
+                folder,
+                manifest,
+                earlier: self.earlier.choice(),
+                model,
+                text,
+            }));
+        }
+        if text.columns.is_empty()
+            && tables::are_described(&driftless_compute::with_labels(&self.data), model)
+        {
+            let wanted = Wanted::named(model.unwrap_or("mlp")).transpose().map_err(TermsError::from)?;
+            let (wanted, options) = (wanted.unwrap_or(Wanted::Linear), self.table.options());
+            return Ok(Source::Table(TableModel { wanted, is_default: model.is_none(), options }));
+        }
+        Ok(Source::Untrained(Untrained::named(model.unwrap_or(Model::NAMES[0]), text)?))
+    }
+
+    pub(super) fn text(&self) -> TextOptions {
+        TextOptions { tokenizer: self.tokenizer.clone(), columns: self.columns.names.clone() }
+    }
+
+    /// `--secure-aggregation` implies both.
+    fn method_and_codec(&self) -> Result<(Option<NamedMethod>, Option<Codec>), CommandError> {
+        match self.method {
+            _ if !self.secure_aggregation => Ok((self.method, self.codec)),
+            None | Some(NamedMethod::Preset(MethodName::FedAvg)) => {
+                Ok((Some(MethodName::FedAvg.into()), Some(Codec::Masked)))
+            }
+            Some(method) => Err(CommandError::Usage(format!(
+                "--secure-aggregation requires --method fedavg; {method} would reveal individual updates"
+            ))),
+        }
+    }
 }
 
 /// Whether a round waits for stragglers.
