@@ -294,10 +294,10 @@ def _open(
     raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
 
 
-def _validation(arguments: argparse.Namespace, options: dict[str, Any]) -> str | None:
-    """The value of --validation. Sessions of earlier releases and rules hold out the last tenth."""
+def _validation(arguments: argparse.Namespace) -> str | None:
+    """The value of --validation. Sessions of earlier releases hold out the last tenth."""
     before = None if arguments.join else options_of(arguments.dir, arguments.name)
-    is_earlier = (before is not None and "validation" not in before) or options.get("rules", "7") != "7"
+    is_earlier = before is not None and "validation" not in before
     return arguments.validation or ("last" if is_earlier else None)
 
 
@@ -318,7 +318,7 @@ def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, An
         raise DriftlessError("this session needs neither --from nor --data; join it with `driftless join INVITATION`")
     base = Pretrained(arguments.model)
     check_memory(arguments, base, settings.device)
-    data = read_dataset(arguments, base, _validation(arguments, options))
+    data = read_dataset(arguments, base, _validation(arguments))
     trainer, peer = _open(arguments, settings, base, data, options)
     with peer:
         trainer.prepare(peer)

@@ -1,6 +1,5 @@
 //! The command line. [`main`] is the whole program.
 
-mod child;
 mod commands;
 mod costs;
 pub(crate) mod demo;

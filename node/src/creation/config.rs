@@ -64,28 +64,7 @@ pub(crate) fn random_seed() -> Result<[u8; 32], TermsError> {
 pub fn create(config: &SessionConfig, creator: &Signer) -> Result<NewSession, TermsError> {
     let seed = random_seed()?;
     let data = list_data(&config.data, config.tokenizer.as_deref(), &config.preset.model, seed)?;
-    create_with_data(config, data, seed, creator)
-}
-
-/// The same with a data section that is known already.
-pub(crate) fn create_with_data(
-    config: &SessionConfig,
-    data: Data,
-    seed: [u8; 32],
-    creator: &Signer,
-) -> Result<NewSession, TermsError> {
-    create_with_files(config, data, SessionFiles::default(), seed, creator)
-}
-
-/// The same with the files of a pretrained model.
-pub(crate) fn create_with_files(
-    config: &SessionConfig,
-    data: Data,
-    files: SessionFiles,
-    seed: [u8; 32],
-    creator: &Signer,
-) -> Result<NewSession, TermsError> {
-    config.clone().draft(data, files, seed)?.sign(creator)
+    config.clone().draft(data, SessionFiles::default(), seed)?.sign(creator)
 }
 
 impl SessionConfig {

@@ -12,6 +12,7 @@
 //! | `slot` | `bench slot`: a demo with almost no training |
 
 #[allow(unreachable_pub)]
+mod child;
 mod children;
 mod dataset;
 #[allow(unreachable_pub)]

@@ -11,12 +11,12 @@ use driftless_protocol::agreed::invitation::Invitation;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
+use super::child::{Child, Said};
 use super::children::ChildSpec;
 use super::setup::{self, Stage};
 use super::table::Table;
 use super::totals::Totals;
 use super::{Addresses, Order};
-use crate::cli::child::{Child, Said};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
@@ -135,8 +135,7 @@ impl Processes {
         let process = &mut self.processes[index];
         let (spec, sender) = (&process.spec, self.sender.clone());
         let hear = move |said| drop(sender.blocking_send((index, said)));
-        let started =
-            Child::start(Command::new(&spec.program).args(&spec.arguments), &spec.log(), None, hear);
+        let started = Child::start(Command::new(&spec.program).args(&spec.arguments), &spec.log(), hear);
         process.started = Instant::now();
         let path = process.spec.program.clone();
         process.child = Some(started.map_err(|source| CommandError::File { path, source })?);
@@ -151,7 +150,6 @@ impl Processes {
             Said::Garbled(text) => {
                 tracing::warn!(peer = index, text, "cannot parse a line of a peer's output")
             }
-            Said::Log(_) => {}
         }
         Ok(())
     }

@@ -142,7 +142,7 @@ impl Parent {
         if request.is_forever || (outlasts_schedule && *final_share == 0.0) {
             *final_share = final_share.max(LASTING_RATE);
         }
-        let session = successor::create_under(&parent, &inherited, &options, has_other_data, signer)?;
+        let session = successor::create(&parent, &inherited, &options, has_other_data, signer)?;
         warn_of_budget(session.manifest.manifest(), output);
         Ok(Created {
             session,

@@ -146,15 +146,6 @@ pub(crate) fn read_parent(
     }
 }
 
-/// Builds and signs the manifest of a session that continues from `parent`.
-pub(crate) fn create(
-    parent: &Offline,
-    options: &SuccessionOptions,
-    creator: &Signer,
-) -> Result<NewSession, SuccessionError> {
-    create_under(parent, &as_changed(parent)?, options, false, creator)
-}
-
 /// The parent's manifest with its owner's changes, and without an owner.
 pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> {
     let (charter, control) = (&parent.charter, &parent.state.control);
@@ -190,9 +181,10 @@ pub(crate) fn inherit_credit(parent: &SessionFolder, own: &SessionFolder) -> Res
     Ok(store::credit::write(own, credit)?)
 }
 
-/// [`create`] with the `inherited` settings and dataset. With `starts_epoch`, the position moves on to the start of an epoch, so that
-/// one epoch covers all of a new dataset.
-pub(crate) fn create_under(
+/// Builds and signs the manifest of a session that continues from `parent`, with the `inherited` settings and dataset.
+///
+/// With `starts_epoch`, the position moves on to the start of an epoch, so that one epoch covers all of a new dataset.
+pub(crate) fn create(
     parent: &Offline,
     inherited: &Manifest,
     options: &SuccessionOptions,

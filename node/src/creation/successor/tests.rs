@@ -39,7 +39,8 @@ fn parent_of(run: &Run) -> Result<Offline, SuccessionError> {
 }
 
 fn create(run: &Run, options: &SuccessionOptions) -> Result<NewSession, SuccessionError> {
-    super::create(&parent_of(run)?, options, &creator())
+    let parent = parent_of(run)?;
+    super::create(&parent, &as_changed(&parent)?, options, false, &creator())
 }
 
 /// The new session's folder, beside its parent's unless `dir` differs.
@@ -140,7 +141,7 @@ fn the_settings_are_inherited_and_the_creator_is_the_owner() {
     let same_access =
         SuccessionOptions { committee: before.committee.clone(), admission: before.admission, ..options() };
     let after =
-        create_under(&parent, &before, &same_access, false, &creator()).unwrap().manifest.manifest().clone();
+        super::create(&parent, &before, &same_access, false, &creator()).unwrap().manifest.manifest().clone();
     let Manifest { name, genesis, origin, .. } = after.clone();
     let owner = Some(creator().key());
     assert_eq!(after, Manifest { name, genesis, origin, owner, recovery: true, ..before });
@@ -156,7 +157,8 @@ fn sessions_of_one_byte_per_sample_can_be_continued() {
     let control = ControlPage { height: 1, ..charter.genesis_control() };
     parent.state = State { control: control.into(), ..charter.genesis_state() };
     parent.charter = Arc::new(charter);
-    let created = super::create(&parent, &options(), &creator()).unwrap();
+    let created =
+        super::create(&parent, &as_changed(&parent).unwrap(), &options(), false, &creator()).unwrap();
     assert_eq!(created.manifest.manifest().clip, None);
 }
 

@@ -1,4 +1,4 @@
-//! Runs `driftless --json` as a child process and reads its output. Used by `demo` and by tests.
+//! Runs `driftless --json` as a child process and reads its output.
 //!
 //! The process does not outlive its [`Child`], nor on Linux the thread that started it.
 
@@ -16,8 +16,6 @@ pub(crate) enum Said {
     Line(Box<Line>),
     /// A line of standard output that cannot be parsed, with the parse error.
     Garbled(String),
-    /// A line of standard error.
-    Log(String),
     /// The child has closed its output.
     End,
 }
@@ -30,16 +28,13 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Starts the child. Standard error is appended to `log` and standard output to `reports`; `hear` is
-    /// called from other threads.
+    /// Starts the child. Standard error is appended to `log`; `hear` is called from other threads.
     pub(crate) fn start(
         command: &mut Command,
         log: &Path,
-        reports: Option<&Path>,
         hear: impl Fn(Said) + Send + Sync + 'static,
     ) -> io::Result<Child> {
-        let append = |path| OpenOptions::new().create(true).append(true).open(path);
-        let (log, reports) = (append(log)?, reports.map(append).transpose()?);
+        let log = OpenOptions::new().create(true).append(true).open(log)?;
         // Ctrl-C on the terminal goes to the parent alone, which then stops its children in order.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         driftless_platform::shield_child(command);
@@ -47,8 +42,8 @@ impl Child {
         let (stdout, stderr) = process.stdout.take().zip(process.stderr.take()).expect("both are piped");
         std::thread::spawn(move || {
             std::thread::scope(|scope| {
-                scope.spawn(|| read_lines(stderr, Some(log), |text| hear(Said::Log(text.into()))));
-                read_lines(stdout, reports, |text| match serde_json::from_str(text) {
+                scope.spawn(|| read_lines(stderr, Some(log), |_| ()));
+                read_lines(stdout, None, |text| match serde_json::from_str(text) {
                     Ok(line) => hear(Said::Line(line)),
                     Err(error) => hear(Said::Garbled(format!("{error}: {text}"))),
                 });
