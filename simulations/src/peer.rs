@@ -268,7 +268,7 @@ impl Peer {
                 steps.fold(Span::ZERO, |sum, step| sum + step)
             }
             Work::Measure { .. } | Work::SpotCheck { .. } => random.around(step, self.setup.jitter),
-            Work::Evaluate { .. } | Work::Validate { .. } => step.times(20),
+            Work::Evaluate { .. } => step.times(20),
             Work::Save | Work::Restore(_) => Span::millis(5),
             Work::Encode { .. }
             | Work::Merge { .. }

@@ -6,7 +6,7 @@
 //! | paper | here |
 //! |---|---|
 //! | theta, theta_r | `outer`, replicated; `theta`, the engine's |
-//! | Delta_r = theta - theta_r | [`subtract`](super::streaming_diloco::subtract) |
+//! | Delta_r = theta - theta_r | [`to_difference`](super::streaming_diloco::to_difference) |
 //! | e_r, beta | [`Residual`](super::Residual), `beta` |
 //! | Q(TopK(.)) | `codec` |
 //! | outer learning rate alpha, H | `eta`, `period` |

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | theta (local parameters) | `theta`, the engine's |
 //! | theta at the last synchronization | `outer`, replicated |
-//! | Delta = old minus new | [`subtract`] |
+//! | Delta = old minus new | [`to_difference`] |
 //! | OuterOpt | [`OuterOptimizer`] |
 //! | H, tau, alpha | `period`, `tau`, `alpha` |
 //! | fragment p of P, its offset t_p | stream of `fragments`, [`SyncSchedule`] |
@@ -140,16 +140,9 @@ impl StreamingDiLoCo {
     }
 }
 
-/// `outer <- outer - theta`: the difference, old minus new, which is a descent direction.
-pub fn subtract(outer: &mut [f32], theta: &[f32]) {
-    assert_eq!(outer.len(), theta.len());
-    for (outer, theta) in outer.iter_mut().zip(theta) {
-        *outer -= theta;
-    }
-}
-
-/// `theta <- outer - theta`: the difference, written over a copy of theta.
-pub(crate) fn to_difference(theta: &mut [f32], outer: &[f32]) {
+/// Turns a copy of theta into `outer - theta`: the difference, old minus new, which is a descent direction.
+pub fn to_difference(theta: &mut [f32], outer: &[f32]) {
+    assert_eq!(theta.len(), outer.len());
     theta.iter_mut().zip(outer).for_each(|(theta, outer)| *theta = outer - *theta);
 }
 

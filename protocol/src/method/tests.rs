@@ -3,7 +3,7 @@
 //! `Replica` drives the pure functions as a session does: a difference is sent when its fragment is due,
 //! the outer arrays move, and `tau` steps later theta is merged.
 
-use super::streaming_diloco::{merge, rebase, subtract};
+use super::streaming_diloco::{merge, rebase, to_difference};
 use super::threads::Threads;
 use super::*;
 
@@ -60,8 +60,8 @@ impl Replica {
 
     fn exchange(&mut self, fragment: usize) {
         let contribution = |theta: &Fragments| {
-            let mut difference = self.outer[fragment][0].clone();
-            subtract(&mut difference, &theta[fragment]);
+            let mut difference = theta[fragment].clone();
+            to_difference(&mut difference, &self.outer[fragment][0]);
             let mut bytes = Vec::new();
             self.method.codec().unwrap().encode(&difference, 1, &mut bytes).unwrap();
             Contribution { bytes, tokens: 1, missed: 0 }
@@ -289,13 +289,13 @@ fn merges_at_the_ends_are_bitwise() {
 fn a_rebased_difference_carries_the_whole_work_once() {
     let (base, now) = ([1.0f32, 2.0], [1.5f32, 1.0]);
     let mut theta = [0.5, 2.25];
-    let (mut work, mut after) = (base, now);
-    subtract(&mut work, &theta);
+    let mut work = theta;
+    to_difference(&mut work, &base);
     let mut correction = [0.0; 2];
     rebase(&mut correction, &now, &base);
     theta.iter_mut().zip(correction).for_each(|(theta, correction)| *theta += correction);
-    subtract(&mut after, &theta);
-    assert_eq!(work, after);
+    to_difference(&mut theta, &now);
+    assert_eq!(work, theta);
 }
 
 #[test]

@@ -91,7 +91,7 @@ impl World {
         let Peer { worker: Some(worker), session, setup, key, .. } = &mut self.peers[peer] else {
             return WorkDone::Failed(EngineFailure::Other("switched off".into()));
         };
-        let Work::Evaluate { outer } = &work else {
+        let Work::Evaluate { outer, samples: None } = &work else {
             let outer = if let Work::Encode { outer, .. } = &work { outer.clone() } else { Array::default() };
             return match (setup.lie, worker.execute(work)) {
                 (lie, WorkDone::Encoded { slot, bytes }) => {

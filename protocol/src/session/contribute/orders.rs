@@ -217,11 +217,14 @@ impl Contribute {
             return Some((Order::Change, Work::ResetOptimizer));
         }
         if std::mem::take(&mut self.orders.evaluate) {
-            return Some((Order::Evaluate, Work::Evaluate { outer: cx.state.arrays[0].clone() }));
+            return Some((
+                Order::Evaluate,
+                Work::Evaluate { outer: cx.state.arrays[0].clone(), samples: None },
+            ));
         }
         if self.orders.validations.take_due() && !ending && self.training.halted().is_none() {
-            let (outer, samples) = (cx.state.arrays[0].clone(), validations::samples(cx));
-            return Some((Order::Validate(cx.height()), Work::Validate { outer, samples }));
+            let (outer, samples) = (cx.state.arrays[0].clone(), Some(validations::samples(cx)));
+            return Some((Order::Validate(cx.height()), Work::Evaluate { outer, samples }));
         }
         if ending && let Some(work) = self.training.settle(&cx.state) {
             return Some((Order::Change, work));

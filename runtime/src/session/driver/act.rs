@@ -58,10 +58,10 @@ impl Driver {
             Output::Retain { from } => self.parts.store.retain(from).await,
             Output::Reload => self.reload(),
             Output::Work(work) => {
-                if let Work::Validate { .. } = work {
+                if let Work::Evaluate { samples: Some(_), .. } = work {
                     self.validation_begins();
                 }
-                if matches!(work, Work::Validate { .. } | Work::Evaluate { .. } | Work::Save) {
+                if matches!(work, Work::Evaluate { .. } | Work::Save) {
                     // These need memory of their own.
                     self.buffers = Default::default();
                 }

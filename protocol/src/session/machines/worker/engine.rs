@@ -229,8 +229,8 @@ pub fn difference(
     ranges: &[Range<usize>],
     outer: Vec<f32>,
 ) -> Result<Vec<f32>, EngineFailure> {
-    let mut delta = outer;
-    streaming_diloco::subtract(&mut delta, &read(engine, ranges)?);
+    let mut delta = read(engine, ranges)?;
+    streaming_diloco::to_difference(&mut delta, &outer);
     Ok(delta)
 }
 

@@ -64,7 +64,7 @@ pub struct Worker<E> {
     unsent_steps: Vec<u64>,
     /// Whether training goes on during an exchange, so that it gains from encoding on another thread.
     overlaps: bool,
-    /// Whether the session has the extension `lookahead`.
+    /// Whether the session has a `lookahead`.
     looks_ahead: bool,
     /// What was sent last, where it may be put back.
     sent: VecDeque<(Slot, Vec<u8>)>,
@@ -207,11 +207,8 @@ impl<E: Engine> Worker<E> {
                 self.apply_lists(&opening, &lists)?;
                 self.measure(&opening, step, member, &samples)
             }
-            Work::Evaluate { .. } | Work::Validate { .. } if !self.engine.has_validation_set() => {
-                Ok(WorkDone::Applied)
-            }
-            Work::Evaluate { outer } => self.evaluate(&outer, None),
-            Work::Validate { outer, samples } => self.evaluate(&outer, Some(samples)),
+            Work::Evaluate { .. } if !self.engine.has_validation_set() => Ok(WorkDone::Applied),
+            Work::Evaluate { outer, samples } => self.evaluate(&outer, samples),
             Work::ScaleRates(factor) => self.engine.scale_learning_rates(factor).map(|()| WorkDone::Applied),
             Work::SpotCheck { fragment, outer, update, samples } => {
                 self.spot_check(fragment, &outer, &update, &samples)

@@ -97,6 +97,8 @@ pub enum Work {
     Evaluate {
         /// Outer parameters by fragment.
         outer: Vec<Array>,
+        /// The most samples, for a measurement during training. `None` takes the whole validation set.
+        samples: Option<u64>,
     },
     /// Save theta, the inner optimizer and the residual.
     Save,
@@ -116,14 +118,6 @@ pub enum Work {
     /// From now on, the inner learning rates are the schedule's times this factor.
     #[doc(hidden)]
     ScaleRates(f32),
-    /// Like `Evaluate`, on a part of the validation set.
-    #[doc(hidden)]
-    Validate {
-        /// Outer parameters by fragment.
-        outer: Vec<Array>,
-        /// The most samples.
-        samples: u64,
-    },
 }
 
 /// The result of a command.
