@@ -99,7 +99,7 @@ def billion_with_fast_links() -> Findings:
     yield Figure("bytes for 4,096 values of an update", update)
 
 
-def worth_estimates() -> Findings:
+def speedup_estimates() -> Findings:
     for size, model, speed, tokens in (("124M", "gpt:gpt2", 50_000, "10G"), ("1B", "gpt:20-16-2048-1024", 5000, "20G")):
         for peers in (4, 16, 64):
             job = f"--model={model} --tokens-per-second={speed} --tokens={tokens} --peers={peers}"

@@ -8,7 +8,7 @@ from functools import partial
 import engine_checks as engines
 import long_checks as checks
 import macos_check
-import readme_worth
+import readme_speedup
 import stored_runs
 from engine_checks import VALIDATION_LAYER, build_unit_tests
 from findings import Findings, run
@@ -63,7 +63,7 @@ def methods(rows: str) -> Part:
 
 def stored(options: str, text: str = DICTIONARY) -> Part:
     about = "The stored runs of these simulated peers are current, and give their published speedup."
-    check = partial(stored_runs.worth, options, text)
+    check = partial(stored_runs.speedup, options, text)
     return Part(about, partial(check, may_train=False), text, retrain=partial(check, may_train=True))
 
 
@@ -130,13 +130,13 @@ UNEQUAL_JOBS = {
     "lora": ("--from=models/dictionary --job=lora-8b", PYTHON_MANUAL),
     "scratch": ("--model=llama:2-2-32-32 --tokens-per-second=2000 --tuning-halvings=2", DICTIONARY),
 }
-WORTH = {
+SPEEDUP = {
     "readme/alone-16": Part(
-        "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_worth.alone
+        "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_speedup.alone
     ),
     "readme/crowd": Part(
         "Four real nodes on home links have the speedup that the README states, as the median of three runs.",
-        readme_worth.crowd,
+        readme_speedup.four_peers,
         "root ip /dev/net/tun",
         minutes=28,
     ),
@@ -161,7 +161,7 @@ WORTH = {
         ),
         "root ip tc",
     ),
-    "worth-estimates": Part("The planner gives the published estimates for large models.", checks.worth_estimates),
+    "worth-estimates": Part("The planner gives the published estimates for large models.", checks.speedup_estimates),
 }
 
 LINK_FIGURES = (
@@ -279,5 +279,5 @@ RELEASE_PARTS = {
     ),
 }
 
-USUAL_PARTS = SOURCES | FAULTS | LARGE_SESSIONS | METHODS | WORTH | LINKS_AND_LIMITS | SITES_AND_SCRIPTS | PROGRAM
+USUAL_PARTS = SOURCES | FAULTS | LARGE_SESSIONS | METHODS | SPEEDUP | LINKS_AND_LIMITS | SITES_AND_SCRIPTS | PROGRAM
 PARTS = USUAL_PARTS | RELEASE_PARTS

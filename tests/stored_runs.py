@@ -20,7 +20,7 @@ def text_of(source: str) -> bytes:
     return b"".join(map(Path.read_bytes, sorted(Path(source).rglob("*.txt"))))
 
 
-def worth(options: str, source: str, *, may_train: bool) -> Findings:
+def speedup(options: str, source: str, *, may_train: bool) -> Findings:
     """A finished run is stored at once, so training that was stopped continues from there."""
     Path("text.txt").write_bytes(text_of(source))
     Path("models").symlink_to(ROOT / "simulations/models")

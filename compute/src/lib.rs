@@ -82,12 +82,6 @@ pub use priority::give_way;
 pub use schedule::Schedule;
 pub use trainer::{TrainError, TrainReport, Trainer};
 
-/// A GPU. This is another name for [`Adapter`], which is easily confused with LoRA adapters.
-pub type GpuInfo = Adapter;
-
-/// The settings of LoRA. This is another name for [`Adapters`].
-pub type LoraConfig = Adapters;
-
 /// Tiny Shakespeare (1,115,394 bytes, public domain), the dataset of `driftless demo`.
 pub const TINY_SHAKESPEARE: &[u8] = include_bytes!("../data/tinyshakespeare.txt");
 

@@ -9,7 +9,7 @@ use driftless_protocol::model::{ExternalShape, Model};
 use crate::TermsError;
 use crate::presets::Overrides;
 
-/// The method if none is requested, unless [`for_crowd`] applies.
+/// The method if none is requested, unless [`for_peers`] applies.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 
 /// The longest default period. A short session gets a shorter one ([`crate::tuning::set_period`]).
@@ -50,7 +50,7 @@ pub fn preset(shape: ExternalShape, requested: Overrides) -> Result<Preset, Term
     requested.apply(preset)
 }
 
-/// A session of [`for_crowd`] has this many times as many rounds, for about the same traffic.
+/// A session of [`for_peers`] has this many times as many rounds, for about the same traffic.
 #[doc(hidden)]
 pub const MORE_ROUNDS: u64 = 3;
 
@@ -58,8 +58,8 @@ pub const MORE_ROUNDS: u64 = 3;
 /// extension `outer_gain`.
 #[doc(hidden)]
 #[must_use]
-pub fn for_crowd(usual: &Method, peers: u32) -> Method {
-    crate::crowd::method(usual, peers, 3)
+pub fn for_peers(usual: &Method, peers: u32) -> Method {
+    crate::planning::method(usual, peers, 3)
 }
 
 /// Lets the steps of scripts grow with their number, since a script's learning rate is that of one process. Its speed is rarely

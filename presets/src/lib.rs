@@ -3,7 +3,6 @@
 //! `driftless new` and the simulator's scenarios both use this crate, so a name means the same session in both. It is
 //! internal to the programs.
 
-pub mod crowd;
 pub mod defaults;
 mod error;
 #[doc(hidden)]
@@ -14,6 +13,7 @@ pub mod named;
 mod named_method;
 mod one_byte;
 pub mod parameters;
+pub mod planning;
 pub mod presets;
 mod seats;
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::method::fedcompass::{LeastSteps, Staleness};
 use driftless_protocol::method::{Combine, FedCompass, Method};
 
-use crate::crowd::training::{COOLDOWN, init_scale, rounded, width};
+use crate::planning::training::{COOLDOWN, init_scale, rounded, width};
 use crate::settings::{Requested, Start};
 
 /// AdamW's momentum. The delay of an update acts as momentum too.

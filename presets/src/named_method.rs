@@ -32,8 +32,8 @@ impl NamedMethod {
 
     /// Whether each peer must have data of its own.
     #[must_use]
-    pub fn is_for_silos(self) -> bool {
-        matches!(self, NamedMethod::Preset(name) if name.is_for_silos())
+    pub fn is_for_sites(self) -> bool {
+        matches!(self, NamedMethod::Preset(name) if name.is_for_sites())
     }
 
     /// The name.

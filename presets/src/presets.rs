@@ -86,7 +86,7 @@ impl Overrides {
     fn with_optimizer(&self, preset: Preset) -> Result<Preset, TermsError> {
         let follows = self.combine.and_then(Combine::follows);
         let unused = |option, reason| Err(TermsError::Unused { option, reason });
-        let is_federated = self.method.is_some_and(MethodName::is_for_silos);
+        let is_federated = self.method.is_some_and(MethodName::is_for_sites);
         let has_own_rates = follows.is_some_and(Follows::has_own_rates);
         match self.proximal {
             _ if follows.is_some() && !is_federated => {

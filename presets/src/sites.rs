@@ -49,7 +49,7 @@ fn applies(draft: &Manifest, requested: &Requested) -> bool {
     let takes_mean = matches!(&draft.method, Method::StreamingDiLoCo(one) if (one.eta, one.mu) == (1.0, 0.0));
     // Secure aggregation names FedAvg.
     let is_open = requested.overrides.method.is_none() || draft.method.codec() == Some(Codec::Masked);
-    let is_of_sites = draft.model.is_external() && draft.data.houses().is_some();
+    let is_of_sites = draft.model.is_external() && draft.data.site_settings().is_some();
     is_of_sites
         && is_open
         && takes_mean

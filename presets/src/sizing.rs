@@ -5,7 +5,7 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::planner::{Circumstances, plan};
 
-use crate::crowd::{Choice, Crowd, Recipe, Search, UTILIZATION, takes_mean};
+use crate::planning::{Choice, Recipe, Search, SearchSpace, UTILIZATION, takes_mean};
 
 /// Which settings the creator has left open.
 #[derive(Debug, Clone, Copy)]
@@ -55,13 +55,14 @@ pub fn choose(
     draft(default).filter(takes_mean)?;
     let thinner = [MethodName::TernLoCo, MethodName::TernLoCoThin].into_iter().filter(|_| open.method);
     let Open { period, aggregation, .. } = open;
-    let crowd = Crowd { around: *around, counts_optimizer: true, plan, batch: false, period, aggregation };
+    let space =
+        SearchSpace { around: *around, counts_optimizer: true, plan, batch: false, period, aggregation };
     let mut sizing = None;
     for (method, given) in
         [default].into_iter().chain(thinner).filter_map(|name| Some((name, draft(name).filter(takes_mean)?)))
     {
         let usual_steps = given.largest_steps();
-        let Choice { manifest, plan, .. } = Search::new(crowd, given, Recipe::Preset).choose();
+        let Choice { manifest, plan, .. } = Search::new(space, given, Recipe::Preset).choose();
         let Manifest { combine, max_contributors, slowest_link, .. } = manifest;
         let (period, longest_deadline) = (manifest.method.period(), manifest.deadline.maximum);
         sizing = Some(Sizing { method, period, combine, max_contributors, longest_deadline, slowest_link });

@@ -6,7 +6,7 @@ use driftless_protocol::method::MethodName;
 use crate::TermsError;
 use crate::presets::Overrides;
 
-/// The default method where the crowd's does not apply, as with private data: AdamW as the inner optimizer, with plain averaging.
+/// The default method where the planned one does not apply, as with private data: AdamW as the inner optimizer, with plain averaging.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 /// Default length of the learning rate schedule, in epochs.
 pub const EPOCHS: u32 = 1;
@@ -56,7 +56,7 @@ pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError>
     Ok(preset)
 }
 
-/// Lets the default learning rate of LoRA follow the number of peers that take a plain mean on a shared dataset. The crowd's method
+/// Lets the default learning rate of LoRA follow the number of peers that take a plain mean on a shared dataset. The planned method
 /// does not need this.
 #[doc(hidden)]
 pub fn scale_with_peers(manifest: &mut Manifest, requested: &Overrides) {

@@ -44,7 +44,7 @@ pub fn invitations(data: &[u8]) {
 pub fn manifests(data: &[u8]) {
     static VALID: LazyLock<[(Vec<u8>, String); 3]> = LazyLock::new(|| {
         [("mlp:4-4-2", 4), ("gpt:tiny", 7), ("llama:tiny", 6)].map(|(model, rules)| {
-            let committee = Committee::Steward { key: PeerKey([1; 32]) };
+            let committee = Committee::SoleVoter { key: PeerKey([1; 32]) };
             let data = Data::Private { max_tokens_per_slot: 1 << 20 };
             let manifest = Manifest::preset(model).expect("a preset").manifest(committee, data);
             let manifest = Manifest { name: "fuzz".into(), rules, ..manifest };

@@ -13,7 +13,7 @@ from findings import Figure, Stale, figures_and_failures, run, within
 from long_needs import REMEDIES
 from long_parts import PARTS, QUICK_PARTS, Part
 from manual_figures import claims, claims_in, contradictions
-from readme_worth import tokens_alone
+from readme_speedup import tokens_alone
 
 
 def result(date="2027-01-01", minutes=1, failures=()):

@@ -295,7 +295,7 @@ mod tests {
 
     /// The messages that a script gets if `act` attaches it and closes the port.
     fn received(act: impl FnOnce(&Arc<ScriptPort>, BlockingStream, &BlockingStream)) -> Vec<Value> {
-        let committee = Committee::Elected { founder: Default::default() };
+        let committee = Committee::Elected { creator: Default::default() };
         let data = Data::Private { max_tokens_per_slot: 1 };
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();

@@ -25,8 +25,8 @@ const PARTS: u64 = 32;
 const SLOTS: u32 = 3;
 /// A trial ends with a validation on this many windows or rows.
 const WINDOWS: Option<u64> = Some(4);
-/// The seeds of two simulations of the search: one with fast rounds, and one with the defaults for a large crowd.
-const SMALL_CROWDS: [u64; 2] = [123, 277];
+/// The seeds of two simulations of the search: one with fast rounds, and one with the defaults for a large session.
+const SMALL_SESSIONS: [u64; 2] = [123, 277];
 
 /// The fingerprint of [`runs::one_engine`]. It does not depend on the protocol.
 pub(crate) fn of_engine(setup: &Setup) -> Result<Hash, String> {
@@ -50,14 +50,21 @@ pub(crate) fn of_session(plan: &Plan, end: Time) -> Result<Hash, String> {
     let loss = Validator::new(WINDOWS).validate(&world).ok().and_then(|validation| validation.loss);
     let trial = (held, world.trace().0, world.certified().digest().0, loss);
     let peers: Vec<_> = peers.iter().map(|peer| (peer.start, peer.step, peer.access)).collect();
-    Ok(hash(&(trial, world.charter().manifest.id().0, learning_rates(manifest), peers, faults, &plan.wishes)))
+    Ok(hash(&(
+        trial,
+        world.charter().manifest.id().0,
+        learning_rates(manifest),
+        peers,
+        faults,
+        &plan.commands,
+    )))
 }
 
-/// The fingerprint of a crowd. Its elections, fast rounds and failures may come after its trial, so this adds the whole traces of two
+/// The fingerprint of a distributed run. Its elections, fast rounds and failures may come after its trial, so this adds the whole traces of two
 /// small simulations that have them.
-pub(crate) fn of_crowd(plan: &Plan) -> Result<Hash, String> {
+pub(crate) fn of_peers(plan: &Plan) -> Result<Hash, String> {
     static LATER_ROUNDS: LazyLock<[Option<[u8; 32]>; 2]> =
-        LazyLock::new(|| SMALL_CROWDS.map(|seed| trace(&Draw::new(seed)).ok().map(|trace| trace.0)));
+        LazyLock::new(|| SMALL_SESSIONS.map(|seed| trace(&Draw::new(seed)).ok().map(|trace| trace.0)));
     Ok(hash(&(of_session(plan, Time(u64::MAX))?.0, *LATER_ROUNDS)))
 }
 
@@ -86,8 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn the_small_crowds_have_what_a_trial_lacks() {
-        let [fast, large] = SMALL_CROWDS.map(|seed| Draw::new(seed).setup);
+    fn the_small_sessions_have_what_a_trial_lacks() {
+        let [fast, large] = SMALL_SESSIONS.map(|seed| Draw::new(seed).setup);
         assert!(fast.manifest.fast_rounds.is_some() && large.manifest.lookahead.is_some());
         for setup in [fast, large] {
             assert!(setup.elected && setup.manifest.features().timed_rounds.is_some());
@@ -105,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_session_follows_what_its_manifest_does_not_show() {
-        let plan = |change| Plan { setup: changed(change), wishes: Vec::new(), regions: Vec::new() };
+        let plan = |change| Plan { setup: changed(change), commands: Vec::new(), regions: Vec::new() };
         let of = |change| of_session(&plan(change), Time(u64::MAX)).unwrap();
         let usual = of(|_| {});
         assert_eq!(of(|_| {}), usual);

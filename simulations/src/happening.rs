@@ -45,7 +45,7 @@ pub(crate) enum Scheduled {
     /// A transfer over access links may have finished, unless another has begun or ended there since.
     Flows { version: u64 },
     /// A peer's user gives a command.
-    Wish { peer: usize, command: Command },
+    UserCommand { peer: usize, command: Command },
     /// Two peers look whether they reach each other.
     Link { a: usize, b: usize },
     /// There may be space on a peer's disk again.
@@ -75,7 +75,7 @@ impl Scheduled {
             Scheduled::Fault(_) => (10, 0, nothing),
             Scheduled::Flows { .. } => (11, 0, nothing),
             Scheduled::Space(peer) => (13, *peer, nothing),
-            Scheduled::Wish { peer, .. } => (14, *peer, nothing),
+            Scheduled::UserCommand { peer, .. } => (14, *peer, nothing),
             Scheduled::Gossip { to, name, .. } => (12, *to, Cow::Owned(name.to_le_bytes().to_vec())),
         }
     }

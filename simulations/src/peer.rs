@@ -62,7 +62,7 @@ pub struct Peer {
     pub(crate) held: Option<Output>,
     pub(crate) waiting: VecDeque<Scheduled>,
     /// The commands that its user gave while it was off.
-    pub(crate) wishes: Vec<Command>,
+    pub(crate) commands: Vec<Command>,
     /// Whether its user has paused it. As in `node`, a pause outlasts a restart.
     pub(crate) paused: bool,
     /// Whether it stays online after the session is complete.
@@ -129,7 +129,7 @@ impl Peer {
             full: None,
             held: None,
             waiting: VecDeque::new(),
-            wishes: Vec::new(),
+            commands: Vec::new(),
             paused: false,
             keeps_serving: false,
             unreadable: false,

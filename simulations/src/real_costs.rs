@@ -1,6 +1,6 @@
 //! What a scenario with `real-costs` charges besides training and blobs. The times are those of one core of a 2 GHz Xeon.
 
-use driftless_presets::crowd::muon_tokens;
+use driftless_presets::planning::muon_tokens;
 use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
 use driftless_protocol::agreed::transition::CandidateJob;

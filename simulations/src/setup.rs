@@ -265,12 +265,12 @@ impl Setup {
         let signers = self.signers();
         let seats = self.peers.iter().zip(&signers).filter(|(peer, _)| peer.seat);
         let mut keys: Vec<PeerKey> = seats.map(|(_, signer)| signer.key()).collect();
-        if let (true, Some(founder)) = (self.elected, keys.first()) {
-            return Manifest { committee: Committee::Elected { founder: *founder }, ..self.manifest.clone() };
+        if let (true, Some(creator)) = (self.elected, keys.first()) {
+            return Manifest { committee: Committee::Elected { creator: *creator }, ..self.manifest.clone() };
         }
         keys.sort_unstable();
         let committee = match keys[..] {
-            [key] => Committee::Steward { key },
+            [key] => Committee::SoleVoter { key },
             _ => Committee::Named { keys, quorum: self.quorum },
         };
         Manifest { committee, ..self.manifest.clone() }
@@ -292,7 +292,7 @@ fn file_of(example: Example) -> DataFile {
 
 fn terms(seed: u64, model: Model, method: Method, training: Training, samples: u64) -> Manifest {
     let text = Example { name: "tinyshakespeare.txt", bytes: TINY_SHAKESPEARE };
-    let committee = Committee::Elected { founder: PeerKey::default() };
+    let committee = Committee::Elected { creator: PeerKey::default() };
     let data = Data::Public { files: vec![file_of(text)], samples_per_epoch: samples };
     Manifest {
         name: "simulated".into(),

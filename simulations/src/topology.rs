@@ -17,7 +17,7 @@ use driftless_protocol::agreed::limits::INCOMING_CONNECTIONS;
 use crate::random::Random;
 
 /// Simulations with more peers than this use the sparse topology.
-pub const CROWD: usize = 64;
+pub const MAX_FULL_MESH: usize = 64;
 /// Each gives a peer two neighbours.
 const RINGS: usize = 3;
 
@@ -25,11 +25,11 @@ const RINGS: usize = 3;
 #[derive(Debug)]
 pub(crate) struct Topology {
     count: usize,
-    crowd: Option<Crowd>,
+    overlay: Option<Overlay>,
 }
 
 #[derive(Debug)]
-struct Crowd {
+struct Overlay {
     /// Who passes gossip on to whom.
     mesh: Vec<BTreeSet<usize>>,
     /// Who is connected to whom.
@@ -49,7 +49,7 @@ struct Incoming {
     refused: BTreeSet<usize>,
 }
 
-impl Crowd {
+impl Overlay {
     /// The voter and the peer that dials it, if the connection between two counts against a limit.
     fn dialled(&self, a: usize, b: usize) -> Option<(usize, usize)> {
         match [a, b].map(|peer| self.incoming.contains_key(&(peer, false))) {
@@ -65,8 +65,8 @@ impl Topology {
     /// The connections of peers of whom some have seats.
     pub fn new(seed: u64, seats: &[bool], followers: &[bool]) -> Topology {
         let count = seats.len();
-        if count <= CROWD {
-            return Topology { count, crowd: None };
+        if count <= MAX_FULL_MESH {
+            return Topology { count, overlay: None };
         }
         let mut random = Random::new(seed, "topology");
         let mut mesh = vec![BTreeSet::new(); count];
@@ -96,13 +96,13 @@ impl Topology {
         let (incoming, followers) = (voters.iter().flat_map(incoming).collect(), followers.to_vec());
         Topology {
             count,
-            crowd: Some(Crowd { mesh, links, incoming, followers, limit: INCOMING_CONNECTIONS as usize }),
+            overlay: Some(Overlay { mesh, links, incoming, followers, limit: INCOMING_CONNECTIONS as usize }),
         }
     }
 
     /// Sets the number of incoming connections that a voter accepts from now on.
     pub(crate) fn set_limit(&mut self, limit: usize) {
-        self.crowd.iter_mut().for_each(|crowd| crowd.limit = limit);
+        self.overlay.iter_mut().for_each(|overlay| overlay.limit = limit);
     }
 
     /// Takes or frees a voter's place for the connection between two peers. Returns the pairs that were refused
@@ -114,11 +114,11 @@ impl Topology {
         reach: impl Fn(usize, usize) -> bool,
     ) -> Vec<(usize, usize)> {
         let mut admitted = Vec::new();
-        let Some(crowd) = &mut self.crowd else { return admitted };
-        let Some((voter, peer)) = crowd.dialled(a, b) else { return admitted };
-        let kind = crowd.followers[peer];
-        let limit = if kind { crowd.limit / 4 } else { crowd.limit };
-        let Some(Incoming { order, accepted, refused }) = crowd.incoming.get_mut(&(voter, kind)) else {
+        let Some(overlay) = &mut self.overlay else { return admitted };
+        let Some((voter, peer)) = overlay.dialled(a, b) else { return admitted };
+        let kind = overlay.followers[peer];
+        let limit = if kind { overlay.limit / 4 } else { overlay.limit };
+        let Some(Incoming { order, accepted, refused }) = overlay.incoming.get_mut(&(voter, kind)) else {
             return admitted;
         };
         refused.remove(&peer);
@@ -143,35 +143,35 @@ impl Topology {
 
     /// Whether no voter's limit keeps two peers apart.
     pub(crate) fn admits(&self, a: usize, b: usize) -> bool {
-        let Some(crowd) = &self.crowd else { return true };
-        crowd.dialled(a, b).is_none_or(|(voter, peer)| {
-            crowd.incoming[&(voter, crowd.followers[peer])].accepted.contains(&peer)
+        let Some(overlay) = &self.overlay else { return true };
+        overlay.dialled(a, b).is_none_or(|(voter, peer)| {
+            overlay.incoming[&(voter, overlay.followers[peer])].accepted.contains(&peer)
         })
     }
 
     /// Whether a peer of a large simulation only follows.
-    pub(crate) fn is_follower_in_crowd(&self, peer: usize) -> bool {
-        self.crowd.as_ref().is_some_and(|crowd| crowd.followers[peer])
+    pub(crate) fn is_follower_in_overlay(&self, peer: usize) -> bool {
+        self.overlay.as_ref().is_some_and(|overlay| overlay.followers[peer])
     }
 
     /// The number of peers that wait for a place at one voter or more.
     pub(crate) fn refused(&self) -> usize {
-        let voters = self.crowd.iter().flat_map(|crowd| crowd.incoming.values());
+        let voters = self.overlay.iter().flat_map(|overlay| overlay.incoming.values());
         voters.flat_map(|voter| &voter.refused).collect::<BTreeSet<_>>().len()
     }
 
     /// Whom a peer is connected to, if they reach each other.
     pub fn neighbours(&self, peer: usize) -> Vec<usize> {
-        match &self.crowd {
+        match &self.overlay {
             None => (0..self.count).filter(|other| *other != peer).collect(),
-            Some(Crowd { links, .. }) => links[peer].iter().copied().collect(),
+            Some(Overlay { links, .. }) => links[peer].iter().copied().collect(),
         }
     }
 
     /// The peers to which a peer forwards gossip; `None` if all peers receive it directly from its
     /// author.
     pub fn mesh(&self, peer: usize) -> Option<&BTreeSet<usize>> {
-        self.crowd.as_ref().map(|crowd| &crowd.mesh[peer])
+        self.overlay.as_ref().map(|overlay| &overlay.mesh[peer])
     }
 }
 

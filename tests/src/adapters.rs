@@ -112,7 +112,7 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
 }
 
 #[test]
-fn shared_fine_tuning_has_the_crowds_method_with_any_learning_rate() {
+fn shared_fine_tuning_has_the_planned_method_with_any_learning_rate() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| text(&folder.path().join(name)).to_owned();
     std::fs::create_dir(at("hf")).unwrap();
@@ -120,7 +120,7 @@ fn shared_fine_tuning_has_the_crowds_method_with_any_learning_rate() {
     std::fs::write(at("chats.jsonl"), chats(100)).unwrap();
     let (from, data, dir) = (at("hf"), at("chats.jsonl"), at("dir"));
     let new = ["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--print-manifest"];
-    for (flags, rate, is_for_crowd) in [
+    for (flags, rate, is_planned) in [
         (&["--lora=4"][..], "0.0002", true),
         (&["--lora=4", "--learning-rate=1e-3"], "0.001", true),
         (&["--lora=4", "--private"], "0.0002", false),
@@ -128,7 +128,7 @@ fn shared_fine_tuning_has_the_crowds_method_with_any_learning_rate() {
     ] {
         let manifest = run([&new[..], flags].concat()).done();
         let has = ["[method.tern-loco]", "[extensions.outer_gain]"].map(|table| manifest.contains(table));
-        assert_eq!(has, [is_for_crowd; 2], "{flags:?}");
+        assert_eq!(has, [is_planned; 2], "{flags:?}");
         assert!(manifest.contains(&format!("optimizer = \"adamw\"\nlearning_rate = {rate}\n")), "{manifest}");
         assert!(!manifest.contains("rate_scaling"), "{flags:?}");
     }

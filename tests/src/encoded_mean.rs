@@ -10,14 +10,14 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
 
     let few = with("--peers 4 ").done();
     assert!(few.contains("combine = \"mean\""), "{few}");
-    let crowd = with("--peers 200");
+    let many_peers = with("--peers 200");
     assert!(
-        crowd.stderr.contains("of their compute is counted") && !crowd.stderr.contains("warning"),
-        "{crowd:?}"
+        many_peers.stderr.contains("of their compute is counted") && !many_peers.stderr.contains("warning"),
+        "{many_peers:?}"
     );
-    let crowd = crowd.done();
+    let many_peers = many_peers.done();
     for phrase in ["[combine.encoded-mean]", "max_contributors = 200"] {
-        assert!(crowd.contains(phrase), "{phrase}: {crowd}");
+        assert!(many_peers.contains(phrase), "{phrase}: {many_peers}");
     }
     // What the creator has chosen stays.
     let fixed = with("--peers 200 --method muloco --period 15 --aggregation mean");

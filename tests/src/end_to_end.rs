@@ -6,7 +6,7 @@
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
 //! | `foreign_formats` | models and datasets saved by other programs |
 //! | `chat` | a base model learns to end its answers; a model that does not fit is refused early |
-//! | `measurements` | short runs of `driftless-measure`: slow links, an outage, homes, a crowd |
+//! | `measurements` | short runs of `driftless-measure`: slow links, an outage, homes, many peers |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
 //! | `devices` | CPUs and GPUs train one model; GPUs are listed; a crashing driver costs one start |
@@ -27,12 +27,12 @@
 //! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
-//! | `private_data` | two silos train on texts that stay where they are |
+//! | `private_data` | two sites train on texts that stay where they are |
 //! | `reach` | an open port publishes no session unasked, and the commands agree on who can reach a node |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `same_settings` | `plan`, `new` and the simulator describe one session, whose default length fits its data |
-//! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
+//! | `fedcompass` | FedCompass: sites of any speed, a coordinator that is killed |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
 //! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service, `doctor`, and an organizer's changes |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
@@ -56,7 +56,8 @@ mod demo_faults;
 mod devices;
 mod documents;
 mod elected;
-mod encoded_mean; // crowds, and the planner's defaults
+mod encoded_mean; // large sessions, and the planner's defaults
+mod fedcompass;
 mod fine_tuning;
 mod foreign_formats;
 mod fuzz_targets;
@@ -76,7 +77,6 @@ mod reach;
 mod real_and_simulated;
 mod restricted_networks;
 mod same_settings;
-mod silos;
 mod sites;
 mod sole_voter;
 mod succession;

@@ -17,7 +17,7 @@ fn trained() -> Vec<f32> {
     let shape = model::GptShape { layers: 1, heads: 2, width: 32, context: 32, vocabulary: 256 };
     let preset = Preset { model: Model::Gpt(shape), ..Manifest::preset("gpt:tiny").unwrap() };
     let (committee, data) =
-        (Committee::Steward { key: Default::default() }, Texts::Private { max_tokens_per_slot: 1 });
+        (Committee::SoleVoter { key: Default::default() }, Texts::Private { max_tokens_per_slot: 1 });
     let manifest = preset.with_method(MethodName::Spsa).manifest(committee, data);
     let charter = Charter::new(Manifest { name: "plays".into(), ..manifest }).unwrap();
     let start = driftless_presets::parameters::from_state(&charter, &charter.genesis_state()).unwrap();

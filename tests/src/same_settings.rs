@@ -59,7 +59,7 @@ fn settings(manifest: &Manifest) -> Value {
     // The node enforces this, and the simulator has no uninvited peers.
     fields["extensions"]["invited_readers"] = Value::Null;
     fields["extensions"]["revocable_readers"] = Value::Null;
-    fields["data"] = json!((manifest.data.is_private(), manifest.data.houses()));
+    fields["data"] = json!((manifest.data.is_private(), manifest.data.site_settings()));
     fields
 }
 
@@ -102,7 +102,7 @@ fn all_three_give_the_same_settings_for_every_method_and_source() {
     for (index, (source, fields, data, is_private)) in SOURCES.into_iter().enumerate() {
         // A named method has a forecast with every second source. The largest model would only take time.
         let named =
-            MethodName::ALL.into_iter().zip(index..).filter(|(name, _)| is_private || !name.is_for_silos());
+            MethodName::ALL.into_iter().zip(index..).filter(|(name, _)| is_private || !name.is_for_sites());
         let named =
             named.filter(|_| !source.contains(":tiny")).map(|(name, turn)| (name.as_str(), turn % 2 == 0));
         for (method, has_forecast) in named.chain([("auto", false), ("auto", true)]) {

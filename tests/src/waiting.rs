@@ -33,10 +33,10 @@ fn waits_for(peer: &mut Running, matter: &str) -> Value {
 #[test]
 fn a_members_invitation_allows_only_following_and_an_address_allows_nothing() {
     let (folder, data) = folder_with_text();
-    let [founding, member, joiner] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
-    let (creator, invitation) = create(&founding, &data, "2");
-    let key = run(["identity", "--dir", text(&founding)]).done();
-    let invited = run(["invite", "--json", "--dir", text(&founding)]).object();
+    let [initial, member, joiner] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
+    let (creator, invitation) = create(&initial, &data, "2");
+    let key = run(["identity", "--dir", text(&initial)]).done();
+    let invited = run(["invite", "--json", "--dir", text(&initial)]).object();
     assert_eq!(invited["lets_train"], true);
 
     let mut member_runs = join(&member, &invitation, &[]);
@@ -50,8 +50,7 @@ fn a_members_invitation_allows_only_following_and_an_address_allows_nothing() {
     assert!(wait["what"].as_str().unwrap().contains(&key[..8]), "{wait}");
 
     joiner_process.event("block");
-    let revoked =
-        run(["revoke", invited["invitation"].as_str().unwrap(), "--json", "--dir", text(&founding)]);
+    let revoked = run(["revoke", invited["invitation"].as_str().unwrap(), "--json", "--dir", text(&initial)]);
     assert_eq!(revoked.object()["in_effect"], true);
 
     // The session's ID and the addresses of its creator, a member and a follower are of no use without a ticket.

@@ -98,7 +98,7 @@ impl Daily {
     }
 }
 
-/// The plan once the crowd that the creator expects has come on home links, and has elected voters with the link `voter`.
+/// The plan once the peers that the creator expects have come on home links, and has elected voters with the link `voter`.
 fn busiest_plan(manifest: &Manifest, around: &Circumstances, voter: Line) -> Plan {
     let contributors = around.peers.contributors.max(manifest.tuned_for.map_or(0, u32::from));
     let peers = Peers { contributors, voters: contributors.min(manifest.max_seats() as u32), ..around.peers };

@@ -83,12 +83,12 @@ pub(super) fn show(
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
     let stated = stored.or(budget.map(|budget| budget.for_session(&charter.manifest)));
-    let terms = SessionTerms::of(&charter, manifest.founder(), stated, &arguments.all_requirements(folder)?);
+    let terms = SessionTerms::of(&charter, manifest.creator(), stated, &arguments.all_requirements(folder)?);
     let mut object = serde_json::json!(terms);
     object["has_built_in_model"] = (!charter.manifest.model.is_external()).into();
     output.result(&object, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
-    arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)?;
+    arguments.requirements().check(&charter, manifest.creator()).map_err(no_privacy)?;
     check_site_rules(folder, &charter, stated)
 }
 
@@ -130,7 +130,7 @@ pub(super) fn text(
     budget: Option<Budget>,
 ) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    Ok(SessionTerms::of(&charter, manifest.founder(), budget, &arguments.all_requirements(folder)?).text())
+    Ok(SessionTerms::of(&charter, manifest.creator(), budget, &arguments.all_requirements(folder)?).text())
 }
 
 /// Checks the requirements, stores them with the privacy budget, and returns the terms for a person. It runs before the session's folder gets
@@ -145,7 +145,7 @@ pub(super) fn accept(
 ) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
-    requirements().and_then(|all| all.check(&charter, manifest.founder())).map_err(no_privacy)?;
+    requirements().and_then(|all| all.check(&charter, manifest.creator())).map_err(no_privacy)?;
     let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
     // A budget that was refused must not be stored, but without one the folder may have or inherit another.
     if trains && budget.is_some() {
@@ -204,7 +204,7 @@ impl SessionTerms {
     ) -> SessionTerms {
         let manifest = &charter.manifest;
         let is_elected = matches!(manifest.committee, Committee::Elected { .. });
-        let seats = if is_elected { charter.manifest.max_seats() } else { charter.founding_seats().len() };
+        let seats = if is_elected { charter.manifest.max_seats() } else { charter.initial_seats().len() };
         SessionTerms {
             seats,
             tolerated_faults: seats - charter.quorum(seats),
@@ -217,11 +217,11 @@ impl SessionTerms {
             public: charter.features.is_public(),
             owner: charter.manifest.owner,
             committee: match manifest.committee {
-                Committee::Steward { .. } => "steward",
+                Committee::SoleVoter { .. } => "steward",
                 Committee::Named { .. } => "named",
                 Committee::Elected { .. } => "elected",
             },
-            voters: charter.founding_seats(),
+            voters: charter.initial_seats(),
             secure_aggregation: charter.is_masked(),
             has_round_keys: charter.features.round_keys,
             weighs_rows: charter.features.site_weight.is_some_and(|weight| weight != Weight::Equal),

@@ -161,7 +161,7 @@ mod tests {
             data,
             tokenizer: None,
             parameters: None,
-            committee: Committee::Steward { key },
+            committee: Committee::SoleVoter { key },
             admission: Admission::Invitation { issuer: key },
             combine: Combine::Mean,
             stop_at: None,

@@ -17,8 +17,8 @@ use driftless_runtime::engine::shape_of;
 
 /// Below this share of counted compute, `new` warns.
 const LOW_SHARE: f64 = 0.7;
-/// Peers are worth little below this share of their number.
-const LOW_WORTH: f64 = 0.4;
+/// A speedup is low below this share of their number.
+const LOW_SPEEDUP: f64 = 0.4;
 /// With more passes over its text, a language model mostly memorizes it.
 const MANY_PASSES: f64 = 16.0;
 /// A smaller factor than this is not worth a change of plan.
@@ -56,7 +56,7 @@ pub(crate) fn settings(
     let mut requested = request.requested();
     requested.overrides = overrides;
     let mut draft = draft(request, tuned, overrides)?;
-    if !overrides.method.is_some_and(|name| name.is_for_silos()) {
+    if !overrides.method.is_some_and(|name| name.is_for_sites()) {
         let file = DataFile { name: "dataset".into(), length: 1, root: Default::default() };
         draft.data = Data::Public { files: vec![file], samples_per_epoch: 1 };
     }
@@ -70,7 +70,7 @@ pub(crate) fn settings(
 pub(super) fn for_likely_peers(mut settings: Settings, request: &Request) -> Settings {
     if request.likely_peers() != request.peers {
         let estimate = settings.estimate(&request.likely_peers());
-        (settings.around, settings.worth) = (estimate.around, settings.worth.and(Some(estimate.worth)));
+        (settings.around, settings.speedup) = (estimate.around, settings.speedup.and(Some(estimate.speedup)));
     }
     settings
 }
@@ -130,17 +130,17 @@ fn fibre() -> Rate {
     Rate::bytes_per_second(125_000_000)
 }
 
-/// What the expected peers are worth if the seats go to members with 1 Gbit/s, as they would in this session.
-pub(crate) fn worth_with_fast_voters(settings: &Settings) -> Option<f64> {
-    let worth = settings.worth_with_voters_on(Line { up: fibre(), down: fibre() })?;
+/// The expected peers' speedup if the seats go to members with 1 Gbit/s, as they would in this session.
+pub(crate) fn speedup_with_fast_voters(settings: &Settings) -> Option<f64> {
+    let speedup = settings.speedup_with_voters_on(Line { up: fibre(), down: fibre() })?;
     // A reserve is not counted, and so cannot be elected.
-    (settings.manifest.fast_voters && !settings.manifest.features().reserves).then_some(worth.machines)
+    (settings.manifest.fast_voters && !settings.manifest.features().reserves).then_some(speedup.machines)
 }
 
-/// Says what the expected peers are worth, if that can be estimated, and what to change if it is little.
-pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option<u32>) -> Option<String> {
-    let (Settings { manifest, around, .. }, worth) = (settings, settings.worth?);
-    let basis = match worth.is_extrapolated {
+/// States the expected peers' speedup, if that can be estimated, and what to change if it is little.
+pub(crate) fn speedup(settings: &Settings, request: &Request, useful_peers: Option<u32>) -> Option<String> {
+    let (Settings { manifest, around, .. }, speedup) = (settings, settings.speedup?);
+    let basis = match speedup.is_extrapolated {
         true => "extrapolated from sessions with a smaller model, fewer peers or more rounds",
         false => "estimated from measurements of this size",
     };
@@ -150,9 +150,9 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
     let mut text = format!(
         "{peers} peers reach a loss about {:.1} times as soon as {machine} ({basis}), at {:.0} tokens per second each, in \
          {:.0} rounds of {} steps with batch size {batch}",
-        worth.machines / lead,
+        speedup.machines / lead,
         around.steps_per_second * f64::from(batch) * f64::from(manifest.model.context()),
-        worth.rounds,
+        speedup.rounds,
         settings.estimate(&request.likely_peers()).plan.steps,
     );
     if u32::from(manifest.max_contributors) < peers {
@@ -161,7 +161,7 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
             manifest.max_contributors
         );
     }
-    if let Some(fast) = worth_with_fast_voters(settings).filter(|fast| *fast > 1.1 * worth.machines) {
+    if let Some(fast) = speedup_with_fast_voters(settings).filter(|fast| *fast > 1.1 * speedup.machines) {
         text += &format!(
             ". If {} candidates have links of {}, they are elected and raise that factor to {:.1}",
             around.peers.voters,
@@ -176,14 +176,14 @@ pub(crate) fn worth(settings: &Settings, request: &Request, useful_peers: Option
     Some(text + &advice(settings, request))
 }
 
-/// The figure and the advice of [`worth`] alone, if several peers are expected.
-pub(super) fn brief_worth(settings: &Settings, request: &Request) -> Option<String> {
-    let (peers, worth) = (settings.around.peers.contributors, settings.worth?);
-    let basis = if worth.is_extrapolated { " (extrapolated)" } else { "" };
+/// The figure and the advice of [`speedup`] alone, if several peers are expected.
+pub(super) fn brief_speedup(settings: &Settings, request: &Request) -> Option<String> {
+    let (peers, speedup) = (settings.around.peers.contributors, settings.speedup?);
+    let basis = if speedup.is_extrapolated { " (extrapolated)" } else { "" };
     (peers > 1).then(|| {
         format!(
             "{peers} peers give a speedup of about {:.1}{basis}{}",
-            worth.machines,
+            speedup.machines,
             advice(settings, request)
         )
     })
@@ -192,13 +192,15 @@ pub(super) fn brief_worth(settings: &Settings, request: &Request) -> Option<Stri
 /// What would be better than this session, as sentences that each follow a full stop.
 fn advice(settings: &Settings, request: &Request) -> String {
     let (peers, mut text) = (settings.around.peers.contributors, String::new());
-    if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < LOW_WORTH * f64::from(peers)) {
+    if peers > 1 && settings.speedup.is_some_and(|speedup| speedup.machines < LOW_SPEEDUP * f64::from(peers))
+    {
         text += ". That is little for so many peers, because they exchange too rarely for a run of this length. More data and \
                  --tokens, or faster links, would give them more rounds";
     }
     if peers > 1 && matches!(request.source, Source::Pretrained(_)) {
         text += &fine_tuning_advice(settings, request).unwrap_or_default();
-    } else if peers > 1 && settings.worth.is_some_and(|worth| worth.machines < lead(settings, request)) {
+    } else if peers > 1 && settings.speedup.is_some_and(|speedup| speedup.machines < lead(settings, request))
+    {
         text += ONE_MACHINE;
     }
     text

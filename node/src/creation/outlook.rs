@@ -1,4 +1,4 @@
-//! What to expect of a new session. `new` prints its worth, and stores the details for `driftless plan SESSION`.
+//! What to expect of a new session. `new` prints its speedup, and stores the details for `driftless plan SESSION`.
 
 use crate::terminal::output::{Output, is_verbose};
 use driftless_runtime::store::SessionFolder;
@@ -8,8 +8,8 @@ const DETAILS: Note<Vec<String>> = Note::named("plan.json");
 
 #[derive(Debug, Default)]
 pub(crate) struct Outlook {
-    /// What the expected peers are worth, and what would be better.
-    pub worth: Option<String>,
+    /// The expected peers' speedup, and what would be better.
+    pub speedup: Option<String>,
     pub details: Vec<String>,
 }
 

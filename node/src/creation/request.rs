@@ -7,7 +7,7 @@ use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_presets::settings::{ExpectedPeers, Requested, Start};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Houses, Manifest, ManifestError, Pacing, Preset, Weight,
+    Admission, Data, DeadlineBounds, Manifest, ManifestError, Pacing, Preset, SiteSettings, Weight,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
@@ -256,19 +256,19 @@ impl Request {
     }
 
     /// The site weighting and start condition, for a creator with this many rows.
-    pub(super) fn site_settings(&self, rows: u64) -> Houses {
+    pub(super) fn site_settings(&self, rows: u64) -> SiteSettings {
         let at_most = self.max_site_weight(rows);
         let weight = if self.sites.have_equal_weights { Weight::Equal } else { Weight::Rows { at_most } };
         // A site with a privacy budget sends nothing while it is alone.
         let fewest = if self.privacy.is_some() { 2 } else { 1 };
-        Houses { weight, start_with: self.sites.minimum.unwrap_or(fewest) }
+        SiteSettings { weight, start_with: self.sites.minimum.unwrap_or(fewest) }
     }
 }
 
 /// A manifest for estimates, which depend on neither the creator nor the dataset.
 pub(crate) fn for_estimates(preset: Preset) -> Manifest {
     preset.manifest(
-        Committee::Elected { founder: PeerKey::default() },
+        Committee::Elected { creator: PeerKey::default() },
         Data::Private { max_tokens_per_slot: MOST_TOKENS },
     )
 }
@@ -276,8 +276,8 @@ pub(crate) fn for_estimates(preset: Preset) -> Manifest {
 impl Voters {
     pub(super) fn committee(&self, creator: PeerKey) -> Result<Committee, TermsError> {
         let committee = match self {
-            Voters::Elected => Committee::Elected { founder: creator },
-            Voters::Sole => Committee::Steward { key: creator },
+            Voters::Elected => Committee::Elected { creator },
+            Voters::Sole => Committee::SoleVoter { key: creator },
             Voters::Named(keys) => Committee::Named { keys: keys.clone(), quorum: QuorumRule::TwoThirds },
         };
         committee.check().map_err(ManifestError::from)?;

@@ -33,7 +33,7 @@ pub(crate) fn lead(settings: &Settings, request: &Request) -> f64 {
 }
 
 impl WholeJob {
-    /// `None` unless a pretrained model is fine-tuned, and the peers' worth is known.
+    /// `None` unless a pretrained model is fine-tuned, and the peers' speedup is known.
     pub(crate) fn of(settings: &Settings, request: &Request) -> Option<WholeJob> {
         let (Settings { manifest, around, .. }, Source::Pretrained(model)) = (settings, &request.source)
         else {
@@ -67,7 +67,7 @@ impl WholeJob {
             is_from_hub,
             download_seconds,
             seconds: first + download_seconds + together,
-            seconds_alone: first + (alone + together * settings.worth?.machines) / lead(settings, request),
+            seconds_alone: first + (alone + together * settings.speedup?.machines) / lead(settings, request),
         })
     }
 

@@ -25,13 +25,13 @@ const MAX_STEPS: f64 = 10.0;
 /// The size that is assumed for a script's sample, which the manifest does not tell: a short text, or an image's patches.
 const SCRIPT_TOKENS: f64 = 256.0;
 /// A session whose creator does not say who will come is planned for this many peers, ...
-const CROWD: u32 = 16;
+const MANY_PEERS: u32 = 16;
 /// ... with this many times the assumed speed. Fewer or slower peers lose little by that, whereas more or faster ones would starve.
 const HEADROOM: f64 = 5.0;
 /// Neither is needed if a peer uploads one bit per parameter within this many seconds.
 const SMALL_SECONDS: f64 = 0.2;
-/// A job cannot use a crowd that would finish before its members have uploaded this many bits per parameter.
-const CROWD_BITS: f64 = 50.0;
+/// A job cannot use so many peers that they would finish before its members have uploaded this many bits per parameter.
+const MANY_PEERS_BITS: f64 = 50.0;
 
 /// What the creator has said about its peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -105,7 +105,7 @@ impl ExpectedPeers {
         ExpectedPeers { peer_up: self.peer_up.or(up), peer_down: self.peer_down.or(down), ..self }
     }
 
-    /// The peers to plan the crowd's method for, so that it suits any number and speed of peers.
+    /// The peers to plan the planned method for, so that it suits any number and speed of peers.
     pub(super) fn with_headroom(self, draft: &Manifest) -> ExpectedPeers {
         let around = self.circumstances(draft);
         let up = around.lines.contributor.up.limit();
@@ -116,8 +116,8 @@ impl ExpectedPeers {
         let speed = around.steps_per_second;
         let speed = if self.has_speed() { speed } else { MAX_STEPS.min(HEADROOM * speed) };
         let steps = around.tokens as f64 / f64::from(draft.training.batch) / f64::from(draft.model.context());
-        let is_short = steps / speed / f64::from(CROWD) < CROWD_BITS * seconds_per_bit;
-        let count = self.count.or(Some(if is_short { PEERS } else { CROWD }));
+        let is_short = steps / speed / f64::from(MANY_PEERS) < MANY_PEERS_BITS * seconds_per_bit;
+        let count = self.count.or(Some(if is_short { PEERS } else { MANY_PEERS }));
         ExpectedPeers { count, steps_per_second: Some(speed), ..self }
     }
 
@@ -138,7 +138,7 @@ impl ExpectedPeers {
         let voters = self.voters.unwrap_or(match &manifest.committee {
             Committee::Elected { .. } => contributors.min(manifest.max_seats() as u32),
             Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),
-            Committee::Steward { .. } => 1,
+            Committee::SoleVoter { .. } => 1,
         });
         Circumstances {
             peers: Peers { contributors, voters, followers: self.followers },

@@ -4,7 +4,7 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::method::codec::Codec;
 
-use crate::crowd::takes_mean;
+use crate::planning::takes_mean;
 
 /// Removes the extensions that cannot apply with the manifest's rules, method, aggregation and committee, and sets
 /// `wide_statistics` and `keeps_steps` where they apply.

@@ -15,8 +15,8 @@ use driftless_protocol::planner::{ByRole, Circumstances, Line, plan, plan_of_blo
 pub use expected::{ExpectedPeers, LATENCY, PEERS};
 pub use extensions::derive_extensions;
 
-use crate::crowd::{self, Choice, Crowd, Recipe, Search, Worth};
 use crate::defaults::{clip_for, method_for};
+use crate::planning::{self, Choice, Recipe, Search, SearchSpace, Speedup};
 use crate::presets::Overrides;
 use crate::sizing::Open;
 use crate::{external, named, one_byte, seats, sites, tuning};
@@ -76,8 +76,8 @@ pub struct Settings {
     pub method: MethodName,
     /// The expected peers, with their speed at its batch size.
     pub around: Circumstances,
-    /// What they are worth, if a built-in engine's model is trained with the crowd's method.
-    pub worth: Option<Worth>,
+    /// Their speedup, if a built-in engine's model is trained with the planned method.
+    pub speedup: Option<Speedup>,
     search: Search,
 }
 
@@ -85,17 +85,17 @@ impl Settings {
     /// The number of peers that the token budget of a run from scratch can use. This repeats the search several times.
     #[must_use]
     pub fn useful_peers(&self) -> Option<u32> {
-        let mut search = Search { is_for_any_crowd: false, ..self.search.clone() };
-        let speed = search.at_its_batch(self.manifest.clone(), search.crowd.around).around.steps_per_second;
-        search.crowd.around.steps_per_second *= self.around.steps_per_second / speed;
+        let mut search = Search { is_for_any_count: false, ..self.search.clone() };
+        let speed = search.at_its_batch(self.manifest.clone(), search.space.around).around.steps_per_second;
+        search.space.around.steps_per_second *= self.around.steps_per_second / speed;
         (search.recipe == Recipe::Scratch).then(|| search.useful_peers())
     }
 
-    /// What the same session is worth if its voters turn out to have this link.
+    /// The same session's speedup if its voters turn out to have this link.
     #[must_use]
-    pub fn worth_with_voters_on(&self, voter: Line) -> Option<Worth> {
+    pub fn speedup_with_voters_on(&self, voter: Line) -> Option<Speedup> {
         let around = Circumstances { lines: ByRole { voter, ..self.around.lines }, ..self.around };
-        self.worth.map(|_| self.search.evaluate(self.manifest.clone(), around).worth)
+        self.speedup.map(|_| self.search.evaluate(self.manifest.clone(), around).speedup)
     }
 
     /// The estimates for the same session if these peers come.
@@ -109,7 +109,7 @@ fn estimate(search: &Search, manifest: Manifest, peers: &ExpectedPeers) -> Choic
     let mut around = peers.with_links(&search.given).circumstances(&search.given);
     around.peers.voters = around.peers.voters.min(manifest.max_seats() as u32);
     let choice = search.at_its_batch(manifest, around);
-    let voters = seats::filled(around.peers.voters, choice.worth.rounds);
+    let voters = seats::filled(around.peers.voters, choice.speedup.rounds);
     let is_elected = matches!(choice.manifest.committee, Committee::Elected { .. });
     if !is_elected || peers.voters.is_some() || voters == around.peers.voters {
         return choice;
@@ -147,7 +147,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         manifest.training.learning_rate =
             requested.overrides.learning_rate.unwrap_or(manifest.training.learning_rate);
     }
-    let ByRole { contributor, voter, .. } = search.crowd.around.lines;
+    let ByRole { contributor, voter, .. } = search.space.around.lines;
     let [up, down] = [[contributor.up, voter.up], [contributor.down, voter.down]]
         .map(|rates| rates.into_iter().filter_map(|rate| rate.limit()).min());
     let link = up.map(|up| PlannedLink::new(up, down.unwrap_or(up.saturating_mul(ENOUGH_DOWNLINK))));
@@ -164,9 +164,9 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         Recipe::Preset => requested.preset_method(&manifest.model, is_private),
         _ => MethodName::TernLoCo,
     };
-    let Choice { manifest, around, worth, .. } = estimate(&search, manifest, &requested.peers);
-    let worth = matches!(recipe, Recipe::Scratch | Recipe::Pretrained).then_some(worth);
-    Settings { manifest, method, around, worth, search }
+    let Choice { manifest, around, speedup, .. } = estimate(&search, manifest, &requested.peers);
+    let speedup = matches!(recipe, Recipe::Scratch | Recipe::Pretrained).then_some(speedup);
+    Settings { manifest, method, around, speedup, search }
 }
 
 /// Makes every round of invited sites with their own data wait for all that are connected, up to the longest deadline. They all take
@@ -206,7 +206,7 @@ impl Requested {
     /// The method that was given, or else the default for this model and dataset.
     #[must_use]
     pub fn method(&self, model: &Model, is_private: bool) -> MethodName {
-        if self.is_for_crowd(model, is_private) {
+        if self.is_planned(model, is_private) {
             MethodName::TernLoCo
         } else {
             self.preset_method(model, is_private)
@@ -230,16 +230,16 @@ impl Requested {
         !is_private && !self.adds_noise && !self.has_older_rules
     }
 
-    fn is_for_crowd(&self, model: &Model, is_private: bool) -> bool {
+    fn is_planned(&self, model: &Model, is_private: bool) -> bool {
         self.may_extend(is_private)
             && self.open.method
             && self.open.aggregation
-            && crowd::suits(model, &self.overrides)
+            && planning::suits(model, &self.overrides)
     }
 
     fn recipe(&self, draft: &Manifest) -> Recipe {
         match self.start {
-            _ if !self.is_for_crowd(&draft.model, draft.data.is_private()) => Recipe::Preset,
+            _ if !self.is_planned(&draft.model, draft.data.is_private()) => Recipe::Preset,
             Start::Scratch(_) => Recipe::Scratch,
             _ if !matches!(draft.method, Method::TernLoCo(_)) => Recipe::Preset,
             Start::Pretrained => Recipe::Pretrained,
@@ -278,7 +278,7 @@ impl Requested {
         let Some(tokens) = tokens.filter(|_| self.has_open_period()) else { return };
         let more = if recipe == Recipe::Preset { 1 } else { external::MORE_ROUNDS };
         // Each site takes all the steps of a federated session.
-        let peers = if draft.data.houses().is_some() { 1 } else { self.peers.count() };
+        let peers = if draft.data.site_settings().is_some() { 1 } else { self.peers.count() };
         let mut preset =
             Preset { model: draft.model, method: draft.method.clone(), training: draft.training.clone() };
         tuning::set_period(&mut preset, tokens / more, peers);
@@ -291,7 +291,7 @@ impl Requested {
         let peers = if recipe == Recipe::Preset { expected } else { expected.with_headroom(&draft) };
         let is_free = recipe != Recipe::Preset || self.has_forecast(&draft);
         let may_encode = draft.statistics == 0;
-        let crowd = Crowd {
+        let space = SearchSpace {
             around: peers.circumstances(&draft),
             counts_optimizer: self.has_overheads,
             plan: if self.has_overheads { plan } else { plan_of_blobs },
@@ -301,13 +301,13 @@ impl Requested {
             period: is_free && self.has_open_period() && !draft.data.is_private() && !self.adds_noise,
             aggregation: is_free && self.open.aggregation && given.combine.is_none() && may_encode,
         };
-        let open = Search::new(crowd, draft, recipe);
+        let open = Search::new(space, draft, recipe);
         Search {
             has_open_codec: open.has_open_codec && given.codec.is_none(),
             has_open_fragments: open.has_open_fragments && open.given.origin.pages().is_empty(),
             seats: seats::choices(&open.given),
             knows_speed: self.peers.has_speed(),
-            is_for_any_crowd: peers.count != self.peers.count,
+            is_for_any_count: peers.count != self.peers.count,
             spread: peers.spread.unwrap_or(1.0),
             ..open
         }
@@ -315,7 +315,7 @@ impl Requested {
 
     fn choose(&self, search: &Search) -> Manifest {
         let given = &search.given;
-        if !crowd::takes_mean(given) || !(self.has_forecast(given) || given.features().full_work) {
+        if !planning::takes_mean(given) || !(self.has_forecast(given) || given.features().full_work) {
             return given.clone();
         }
         let choice = search.choose();
@@ -330,7 +330,7 @@ impl Requested {
     /// with those values could end at another session, which is about as good.
     fn unpinned(&self, pinned: &Search) -> Option<Manifest> {
         let Overrides { batch, codec, combine, .. } = self.overrides;
-        if (batch, codec, combine) == (None, None, None) || !crowd::takes_mean(&pinned.given) {
+        if (batch, codec, combine) == (None, None, None) || !planning::takes_mean(&pinned.given) {
             return None;
         }
         let overrides = Overrides { batch: None, codec: None, combine: None, ..self.overrides };

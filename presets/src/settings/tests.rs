@@ -80,13 +80,13 @@ impl Job {
             Kind::Script => Data::Indexed { samples_per_epoch: 1000, start_with: 1 },
             _ => Data::Public { files: vec![file.clone()], samples_per_epoch: 1000 },
         };
-        let founder = PeerKey::default();
-        let mut draft = preset.unwrap().manifest(Committee::Elected { founder }, data);
+        let creator = PeerKey::default();
+        let mut draft = preset.unwrap().manifest(Committee::Elected { creator }, data);
         if draft.method.is_asynchronous() {
-            draft.committee = Committee::Steward { key: founder };
+            draft.committee = Committee::SoleVoter { key: creator };
         }
         draft.origin = draft.origin.with_files(None, (self.kind == Kind::Lora).then_some(file));
-        (draft.name, draft.admission) = ("job".into(), Admission::Invitation { issuer: founder });
+        (draft.name, draft.admission) = ("job".into(), Admission::Invitation { issuer: creator });
         (draft.stop_at, draft.combine) = (Some(self.tokens), flags.combine.unwrap_or_default());
         let settings = decide(draft, &requested);
         settings.manifest.check().unwrap_or_else(|error| panic!("{self:?}, {flags:?}: {error}"));
@@ -113,7 +113,7 @@ fn repeating_a_chosen_value_changes_nothing() {
 }
 
 #[test]
-fn other_values_are_kept_within_the_crowds_method() {
+fn other_values_are_kept_within_the_planned_method() {
     let (codec, combine) = ("ternary-400".parse().ok(), Some(Combine::Mean));
     for job in (0..8).map(Job::random).filter(|job| !job.is_private) {
         let manifest = job.manifest(Overrides { batch: Some(3), codec, combine, ..Overrides::default() });
@@ -136,7 +136,7 @@ fn a_learning_rate_changes_no_other_setting() {
 }
 
 #[test]
-fn a_plain_session_of_a_large_model_is_ready_for_a_crowd_on_home_links() {
+fn a_plain_session_of_a_large_model_is_ready_for_many_peers_on_home_links() {
     for kind in [Kind::Scratch, Kind::Full, Kind::Script] {
         let manifest = Job::plain(kind, "gpt:3-8-2048-512").manifest(Overrides::default());
         assert!(manifest.combine.encoding().is_some() && manifest.max_seats() == 4, "{manifest:?}");
@@ -147,7 +147,7 @@ fn a_plain_session_of_a_large_model_is_ready_for_a_crowd_on_home_links() {
 }
 
 #[test]
-fn a_job_that_is_too_short_for_a_crowd_keeps_its_steps() {
+fn a_job_that_is_too_short_for_many_peers_keeps_its_steps() {
     let job = Job { tokens: 20_000_000, ..Job::plain(Kind::Scratch, "gpt:3-8-2048-512") };
     let manifest = job.manifest(Overrides::default());
     assert!(job.tokens / 512 / u64::from(manifest.training.batch) >= 1000, "{manifest:?}");

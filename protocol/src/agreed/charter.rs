@@ -163,8 +163,7 @@ impl Charter {
     pub fn genesis_control(&self) -> ControlPage {
         let done = self.manifest.origin.progress();
         let streams = self.manifest.method.streams();
-        let mut control =
-            ControlPage::genesis_after(done, streams, self.founding_seats(), self.lease_rules());
+        let mut control = ControlPage::genesis_after(done, streams, self.initial_seats(), self.lease_rules());
         if self.features.extensions {
             control.use_extension_list();
         }
@@ -187,8 +186,8 @@ impl Charter {
     }
 
     /// The initial voters, from the manifest.
-    pub fn founding_seats(&self) -> Vec<PeerKey> {
-        self.manifest.committee.founding_seats()
+    pub fn initial_seats(&self) -> Vec<PeerKey> {
+        self.manifest.committee.initial_seats()
     }
 
     /// Votes needed out of `seats`.
@@ -235,7 +234,7 @@ impl Charter {
 
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.
     pub fn counts_rounds(&self) -> bool {
-        self.manifest.data.houses().is_some() || self.manifest.method.is_asynchronous()
+        self.manifest.data.site_settings().is_some() || self.manifest.method.is_asynchronous()
     }
 
     /// Members that have to join before anything is counted.

@@ -12,7 +12,7 @@ pub const MAX_SEATS: usize = 16;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Committee {
     /// A sole voter, which acts as the coordinator.
-    Steward {
+    SoleVoter {
         /// The only voter.
         key: PeerKey,
     },
@@ -26,7 +26,7 @@ pub enum Committee {
     /// Starts with the creator alone and grows by electing contributors (see `election`).
     Elected {
         /// The first voter, who may reset the committee if it cannot decide any more.
-        founder: PeerKey,
+        creator: PeerKey,
     },
 }
 
@@ -65,7 +65,7 @@ impl Committee {
     /// Checks that the committee is valid.
     pub fn check(&self) -> Result<(), CommitteeError> {
         match self {
-            Committee::Steward { .. } | Committee::Elected { .. } => Ok(()),
+            Committee::SoleVoter { .. } | Committee::Elected { .. } => Ok(()),
             Committee::Named { keys, .. } if keys.is_empty() || keys.len() > MAX_SEATS => {
                 Err(CommitteeError::Size(keys.len()))
             }
@@ -77,16 +77,16 @@ impl Committee {
     }
 
     /// The seats that the manifest names, in seat order.
-    pub fn founding_seats(&self) -> Vec<PeerKey> {
+    pub fn initial_seats(&self) -> Vec<PeerKey> {
         match self {
-            Committee::Steward { key } | Committee::Elected { founder: key } => vec![*key],
+            Committee::SoleVoter { key } | Committee::Elected { creator: key } => vec![*key],
             Committee::Named { keys, .. } => keys.clone(),
         }
     }
 
     /// Whether a single absent voter stops all decisions.
     pub fn needs_every_seat(&self) -> bool {
-        let seats = self.founding_seats().len();
+        let seats = self.initial_seats().len();
         self.quorum_rule().needed(seats) == seats
     }
 
@@ -94,7 +94,7 @@ impl Committee {
     pub fn quorum_rule(&self) -> QuorumRule {
         match self {
             Committee::Named { quorum, .. } => *quorum,
-            Committee::Steward { .. } | Committee::Elected { .. } => QuorumRule::TwoThirds,
+            Committee::SoleVoter { .. } | Committee::Elected { .. } => QuorumRule::TwoThirds,
         }
     }
 }

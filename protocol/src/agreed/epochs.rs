@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::agreed::block::Change;
     use crate::agreed::committee::Committee;
-    use crate::agreed::manifest::{Admission, Data, EXTENSIBLE_RULES, Houses, Manifest, Weight};
+    use crate::agreed::manifest::{Admission, Data, EXTENSIBLE_RULES, Manifest, SiteSettings, Weight};
     use crate::agreed::membership::{Declaration, Noise};
     use crate::basics::identity::Signer;
     use crate::basics::positions::Positions;
@@ -89,7 +89,7 @@ mod tests {
     fn texts(samples: u64) -> (Charter, ControlPage) {
         let data = Data::Private { max_tokens_per_slot: 1 << 20 };
         let mut manifest =
-            Manifest::preset("gpt:tiny").unwrap().manifest(Committee::Steward { key: key(0) }, data);
+            Manifest::preset("gpt:tiny").unwrap().manifest(Committee::SoleVoter { key: key(0) }, data);
         (manifest.name, manifest.rules, manifest.stop_at) =
             ("epochs".into(), EXTENSIBLE_RULES, Some(10 * samples));
         manifest.admission = Admission::Invitation { issuer: key(0) };
@@ -105,7 +105,7 @@ mod tests {
         let (mut charter, control) = texts(samples);
         charter.manifest.model = Model::External(ExternalShape { parameters: 8, creator_group_size: 1 });
         charter.manifest.data =
-            Data::Sites(Houses { weight: Weight::Rows { at_most: u32::MAX }, start_with: 1 });
+            Data::Sites(SiteSettings { weight: Weight::Rows { at_most: u32::MAX }, start_with: 1 });
         (charter, control)
     }
 

@@ -39,8 +39,8 @@ impl Charter {
     /// The key that may reset the voters, if they are elected.
     #[doc(hidden)]
     pub fn resetter(&self, control: &ControlPage) -> Option<PeerKey> {
-        let Committee::Elected { founder } = self.manifest.committee else { return None };
-        self.owner(control).filter(|_| self.features.recovery).or(Some(founder))
+        let Committee::Elected { creator } = self.manifest.committee else { return None };
+        self.owner(control).filter(|_| self.features.recovery).or(Some(creator))
     }
 
     /// Whether a rollback also sets the counted tokens back. A script's scheduler cannot go back, and a privacy budget would not

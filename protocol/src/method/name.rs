@@ -79,13 +79,13 @@ impl MethodName {
     }
 
     /// Whether it is meant for sites that each have their own data.
-    pub const fn is_for_silos(self) -> bool {
+    pub const fn is_for_sites(self) -> bool {
         matches!(self, MethodName::FedCompass | MethodName::FedAvg)
     }
 
     /// The methods that any session may use.
     pub fn general() -> impl Iterator<Item = MethodName> {
-        MethodName::ALL.into_iter().filter(|name| !name.is_for_silos())
+        MethodName::ALL.into_iter().filter(|name| !name.is_for_sites())
     }
 
     /// The name.

@@ -118,7 +118,7 @@ mod tests {
     fn a_manifest_with_token_rows_needs_rules_6_and_survives_its_text_form() {
         let model = Model::TokenRows(TokenRowsShape::new(adapted(), &[1, 2]));
         let (committee, data) =
-            (Committee::Elected { founder: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
+            (Committee::Elected { creator: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
         let manifest = Manifest { model, ..Manifest::preset("gpt:tiny").unwrap().manifest(committee, data) };
         assert_eq!(manifest.needed_rules(), 6);
         assert_eq!(toml::from_str::<Manifest>(&toml::to_string(&manifest).unwrap()).unwrap().model, model);

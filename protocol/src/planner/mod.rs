@@ -146,9 +146,6 @@ impl Peers {
     }
 }
 
-/// The usual name for a [`Line`].
-pub type Link = Line;
-
 /// The bandwidth of a peer's link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Line {

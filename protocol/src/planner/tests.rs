@@ -10,7 +10,7 @@ fn manifest(model: &str, name: MethodName) -> Manifest {
     let key = Signer::from_seed(KEY).key();
     let data = Data::Private { max_tokens_per_slot: 1 << 30 };
     let preset = Manifest::preset(model).unwrap().with_method(name);
-    Manifest { name: "plan".into(), ..preset.manifest(Committee::Elected { founder: key }, data) }
+    Manifest { name: "plan".into(), ..preset.manifest(Committee::Elected { creator: key }, data) }
 }
 
 fn mbit(rate: u64) -> Rate {

@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_lower_of_the_limit_and_the_free_memory_decides_on_the_threads() {
-        let committee = Committee::Steward { key: Default::default() };
+        let committee = Committee::SoleVoter { key: Default::default() };
         let mut manifest = Manifest::preset("gpt:small")
             .unwrap()
             .manifest(committee, Data::Private { max_tokens_per_slot: 1 });
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn activations_are_recomputed_only_if_memory_is_short() {
-        let committee = Committee::Steward { key: Default::default() };
+        let committee = Committee::SoleVoter { key: Default::default() };
         let mut manifest = Manifest::preset("gpt:small")
             .unwrap()
             .manifest(committee, Data::Private { max_tokens_per_slot: 1 });

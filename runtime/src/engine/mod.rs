@@ -368,7 +368,7 @@ mod tests {
             vocabulary: 256,
         });
         let manifest = preset.manifest(
-            Committee::Steward { key: PeerKey::default() },
+            Committee::SoleVoter { key: PeerKey::default() },
             Data::Private { max_tokens_per_slot: 1 << 20 },
         );
         let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
@@ -413,7 +413,7 @@ mod tests {
         };
         let check = |shape| {
             let (committee, data) = (
-                Committee::Elected { founder: Default::default() },
+                Committee::Elected { creator: Default::default() },
                 Data::Private { max_tokens_per_slot: 1 },
             );
             let preset = Manifest::preset("gpt:tiny").unwrap();

@@ -83,7 +83,7 @@ pub fn train_alone(
     let preset = Manifest::preset_of_rows(model);
     let training = preset.training.clone();
     let manifest = preset.manifest(
-        Committee::Steward { key: Default::default() },
+        Committee::SoleVoter { key: Default::default() },
         manifest::Data::Private { max_tokens_per_slot: 1 },
     );
     let invalid =

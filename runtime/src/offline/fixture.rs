@@ -38,7 +38,7 @@ impl Run {
         let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
         method.fragments = 2;
         let data = Data::Private { max_tokens_per_slot: 1 << 20 };
-        let manifest = preset.manifest(Committee::Steward { key: voter.key() }, data);
+        let manifest = preset.manifest(Committee::SoleVoter { key: voter.key() }, data);
         let manifest = Manifest { name: "verified".into(), ..manifest };
         let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
         let manifest = Manifest { genesis, ..manifest };

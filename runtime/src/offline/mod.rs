@@ -5,7 +5,7 @@
 
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
-pub mod silos;
+pub mod site_statistics;
 pub mod verify;
 
 use std::path::{Path, PathBuf};

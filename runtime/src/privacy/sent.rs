@@ -80,8 +80,8 @@ fn announcement(announcement: &Announcement) -> Logged {
         Payload::Inline(bytes) => (Hash::of(&bytes), bytes.len() as u64, Vec::new()),
         Payload::Masked { root, length, sealed } => {
             // The hashes and the shares are those of random seeds.
-            let Sealed { houses, secrets: _, parts: _ } = *sealed;
-            (root, length, houses)
+            let Sealed { sites, secrets: _, parts: _ } = *sealed;
+            (root, length, sites)
         }
     };
     let samples = samples.len();

@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn only_a_cap_below_the_slowest_link_is_too_slow_and_both_numbers_are_shown() {
         let data = Data::Private { max_tokens_per_slot: 1 };
-        let sole_voter = Committee::Steward { key: PeerKey::default() };
+        let sole_voter = Committee::SoleVoter { key: PeerKey::default() };
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(sole_voter, data);
         let slow = |up: &str, down: &str| {
             let caps = Caps { up: up.parse().unwrap(), down: down.parse().unwrap() };

@@ -73,7 +73,7 @@ impl Seatings {
 
     /// The voters at every height, as far as these blocks go.
     pub(super) fn committees(&self, charter: &Charter) -> Committees {
-        let mut committees = Committees::founding(charter);
+        let mut committees = Committees::initial(charter);
         self.read_map(|blocks| {
             let _last = blocks.values().take_while(|block| committees.follow(charter, block)).count();
         });
@@ -89,9 +89,9 @@ impl Seatings {
 pub fn read_committees(folder: &SessionFolder, charter: &Charter) -> Result<Committees, StoreError> {
     let chain = folder.chain();
     if !chain.is_dir() {
-        return Ok(Committees::founding(charter));
+        return Ok(Committees::initial(charter));
     }
-    let mut committees = Committees::founding(charter);
+    let mut committees = Committees::initial(charter);
     for (height, path) in numbered(&chain, SUFFIX)? {
         if !committees.follow(charter, &read(&path, charter.session, height)?) {
             let reason = "the block is not certified by the preceding voters".to_owned();

@@ -76,7 +76,7 @@ impl SessionStore {
             return Err(StoreError::SessionExists { folder: session.path().to_owned() });
         }
         let shape = checked_shape(manifest, charter)?;
-        discard_unfounded(&session)?;
+        discard_unfinished(&session)?;
         let (mut store, _) = recover(session, &shape, options)?;
         store.chain.start_at(1)?;
         store.disk.replace(&store.folder.manifest_path(), &[&manifest.to_bytes()])?;
@@ -349,7 +349,7 @@ fn read_or_discard(store: &BlobStore, root: &Hash) -> Result<Vec<u8>, StoreError
 
 /// Removes the possibly torn database of an interrupted creation. Without a durability record, nothing has
 /// relied on it.
-fn discard_unfounded(session: &SessionFolder) -> Result<(), StoreError> {
+fn discard_unfinished(session: &SessionFolder) -> Result<(), StoreError> {
     let relied_on = acknowledged::is_there(&session.db())?;
     if relied_on { Ok(()) } else { journal::discard(&session.sled()) }
 }

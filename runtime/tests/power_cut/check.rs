@@ -13,7 +13,7 @@ use super::session::*;
 pub fn check(session: &Session, root: &Path, known: &Known, life: &Life) -> Result<Known, String> {
     let listed = driftless_runtime::store::Folder::open(root).and_then(|folder| folder.sessions());
     let listed = listed.map_err(|error| error.to_string())?.len();
-    if known.founded && listed != 1 {
+    if known.created && listed != 1 {
         return Err("the session's manifest is gone".into());
     }
     let (mut store, recovered) = open(session, root).map_err(|error| format!("opening: {error}"))?;
@@ -70,7 +70,7 @@ pub fn check(session: &Session, root: &Path, known: &Known, life: &Life) -> Resu
         let whole = found.bytes == checkpoint(found.height).bytes;
         expect(whole, format!("checkpoint {} is another", found.height))?;
     }
-    let found = Known { founded: listed == 1, ..known_of(&store, &recovered, known) };
+    let found = Known { created: listed == 1, ..known_of(&store, &recovered, known) };
     // The store must accept the next vote and the next block.
     let records =
         [Record::Wal(session.wal(height + 1, found.wal)), Record::Block(session.block(height + 1).clone())];

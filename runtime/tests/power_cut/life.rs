@@ -23,7 +23,7 @@ pub const OPTIONS: Options = Options { keep_history: false, segment_bytes: 3000 
 /// What the store has acknowledged as durable.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
-    pub founded: bool,
+    pub created: bool,
     pub height: Height,
     /// Blocks that were skipped by catching up from a snapshot.
     pub missing: BTreeSet<Height>,
@@ -323,7 +323,7 @@ pub fn known_of(store: &SessionStore, recovered: &Recovered, before: &Known) -> 
     let older = before.snapshots.iter().copied().rfind(|height| Some(*height) != newest);
     let blobs = (1..=height + 4).map(slot_of).filter(|slot| reader.has_blob(&Hash::of(&blob(*slot))));
     Known {
-        founded: true,
+        created: true,
         height,
         missing: (1..=height).filter(is_missing).collect(),
         snapshots: older.into_iter().chain(newest).collect(),

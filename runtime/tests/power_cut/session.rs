@@ -165,7 +165,7 @@ fn terms(creator: &Signer) -> Manifest {
     preset.model = Model::Gpt(GptShape { layers: 2, heads: 1, width: 4, context: 8, vocabulary: 256 });
     let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
     (method.fragments, method.codec) = (2, Codec::E3M0);
-    let committee = Committee::Steward { key: creator.key() };
+    let committee = Committee::SoleVoter { key: creator.key() };
     let manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 << 20 });
     let deadline = DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) };
     Manifest { name: "power cut".into(), seed: [7; 32], deadline, ..manifest }

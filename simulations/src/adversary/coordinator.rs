@@ -211,7 +211,7 @@ fn round_secret(own: &Signer, slot: Slot) -> Signer {
 
 pub(super) fn masked(site: PeerKey, payload: &Payload) -> Masked<'_> {
     match payload {
-        Payload::Masked { root, sealed, .. } => Masked { house: site, root: *root, sealed },
+        Payload::Masked { root, sealed, .. } => Masked { site, root: *root, sealed },
         _ => panic!("site {site} sent an update without masks"),
     }
 }

@@ -112,7 +112,7 @@ impl Trial {
         (setup.method().period, setup.method().codec) = (2, Codec::Masked);
         let manifest = Manifest {
             rules: self.rules,
-            committee: Committee::Steward { key: voter.key() },
+            committee: Committee::SoleVoter { key: voter.key() },
             admission: Admission::Invitation { issuer: voter.key() },
             data: Data::Private { max_tokens_per_slot: 1 << 20 },
             max_contributors: MOST as u16,
@@ -214,7 +214,7 @@ fn steal_keys(coordinator: &mut Coordinator) {
     for site in &coordinator.sites {
         let own = coordinator.announcements.iter().filter(|((_, author), _)| *author == site.signer.key());
         for ((slot, author), announcement) in own {
-            let sites = &masked(*author, &announcement.content.payload).sealed.houses;
+            let sites = &masked(*author, &announcement.content.payload).sealed.sites;
             let again = coordinator.round(*slot).mask(&site.signer, sites, 1, &mut []);
             coordinator.secrecy.observe_seeds(&again.map(|sealed| sealed.secrets).unwrap_or_default());
         }

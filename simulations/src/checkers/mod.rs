@@ -59,9 +59,6 @@ pub(crate) use secrecy::Secrecy;
 pub use signed_once::SignedOnce;
 pub(crate) use stalls::{Closed, Stalls};
 
-/// The usual name for a [`Promise`].
-pub type Invariant = Promise;
-
 /// An invariant that every simulation must satisfy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {
@@ -181,7 +178,7 @@ impl Checkers {
             quorum: Quorum::new(charter.session, rule),
             members: Members::new(&charter),
             seats: Seats::new(&charter),
-            sitting: BTreeMap::from([(1, charter.founding_seats())]),
+            sitting: BTreeMap::from([(1, charter.initial_seats())]),
             influence: Influence::new(charter.clone()),
             clock: Clock::default(),
             branches: Branches::default(),

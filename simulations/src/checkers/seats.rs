@@ -57,14 +57,14 @@ impl Seats {
             _ => None,
         });
         let after = named.unwrap_or_else(|| before.seats.clone());
-        let Committee::Elected { founder } = self.committee else {
-            let fixed = after == self.committee.founding_seats();
+        let Committee::Elected { creator } = self.committee else {
+            let fixed = after == self.committee.initial_seats();
             return if fixed { Ok(after) } else { Err("fixed seats changed".into()) };
         };
         if let Some(reset) = block.reset() {
             self.missed.clear();
             let scope = Scope { session: self.session, generation: reset.content.generation };
-            let signed = reset.by == self.owner.unwrap_or(founder) && reset.holds(Domain::Reset, scope);
+            let signed = reset.by == self.owner.unwrap_or(creator) && reset.holds(Domain::Reset, scope);
             let right = signed && reset.content.seats == after;
             return if right {
                 Ok(after)

@@ -46,17 +46,17 @@ impl Secrecy {
 
     /// An honest site sent a contribution. `update` is the hash of its bytes before masking.
     pub(crate) fn observe_contribution(&mut self, masked: Masked<'_>, update: Hash) {
-        self.contributions.insert(masked.root, (masked.house, update, masked.sealed.clone()));
+        self.contributions.insert(masked.root, (masked.site, update, masked.sealed.clone()));
     }
 
     /// The shares that `holder` revealed for a sum, laid out as in an `Unmasking`.
     pub(crate) fn observe_shares(&mut self, holder: PeerKey, sum: &[Masked<'_>], shares: &[Secret]) {
         let mut shares = shares.iter();
         for masked in sum {
-            let sites = &masked.sealed.houses;
+            let sites = &masked.sealed.sites;
             let Some(x) = (1..).zip(sites).find(|(_, site)| **site == holder).map(|(x, _)| x) else { return };
             for (position, site) in sites.iter().enumerate() {
-                let cancels = *site != masked.house && sum.iter().any(|other| other.house == *site);
+                let cancels = *site != masked.site && sum.iter().any(|other| other.site == *site);
                 if !cancels && let Some(share) = shares.next() {
                     self.shares.entry((masked.root, position)).or_default().entry(x).or_insert(*share);
                 }
@@ -80,7 +80,7 @@ impl Secrecy {
     pub(crate) fn exposed(&self) -> BTreeSet<PeerKey> {
         let known = self.known_seeds();
         let equation = |(author, update, sealed): &(PeerKey, Hash, Sealed)| {
-            let masks = sealed.houses.iter().zip(&sealed.secrets);
+            let masks = sealed.sites.iter().zip(&sealed.secrets);
             let hidden = masks.filter(|(site, seed)| !self.corrupt.contains(site) && !known.contains(seed));
             let terms =
                 hidden.map(|(site, seed)| (Unknown::Mask(*seed), if author <= site { 1 } else { -1 }));

@@ -211,7 +211,7 @@ fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     let end = Time(Span::seconds(30).0);
     setup.faults = faults::crashes(seed, arguments.peers, arguments.crashes, end, Span::seconds(10));
     Ok(Prepared {
-        plan: Plan { setup, wishes: Vec::new(), regions: Vec::new() },
+        plan: Plan { setup, commands: Vec::new(), regions: Vec::new() },
         timing: Timing::new(
             arguments.duration.map(Span::seconds),
             Span::seconds(arguments.limit.unwrap_or(3600)),

@@ -8,13 +8,13 @@ use driftless_protocol::basics::time::Span;
 use serde_json::{Value, json};
 
 use super::{CommandError, run};
-use crate::topology::CROWD;
+use crate::topology::MAX_FULL_MESH;
 
 /// Arguments of `script`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Number of peers
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=CROWD as i64))]
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=MAX_FULL_MESH as i64))]
     peers: u16,
     /// Virtual time of one training step
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = time)]

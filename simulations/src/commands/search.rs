@@ -28,7 +28,7 @@ pub struct Arguments {
     pub faults: Option<Numbers>,
     /// With --seeds 1: keep only the user commands with these indices, or `none`
     #[arg(long = "commands", value_parser = numbers, value_name = "NUMBERS")]
-    pub wishes: Option<Numbers>,
+    pub commands: Option<Numbers>,
     /// With --seeds 1: end the session after this many tokens
     #[arg(long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
@@ -52,7 +52,12 @@ fn numbers(text: &str) -> Result<Numbers, String> {
 impl Arguments {
     fn cut(&self) -> Cut {
         let kept = |numbers: &Option<Numbers>| numbers.as_ref().map(|numbers| numbers.0.clone());
-        Cut { peers: self.peers, faults: kept(&self.faults), wishes: kept(&self.wishes), tokens: self.tokens }
+        Cut {
+            peers: self.peers,
+            faults: kept(&self.faults),
+            commands: kept(&self.commands),
+            tokens: self.tokens,
+        }
     }
 }
 

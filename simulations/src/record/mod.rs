@@ -114,7 +114,7 @@ pub fn record(folder: &SessionFolder) -> Result<Recorded, RecordError> {
 impl History {
     fn new(charter: &Charter) -> History {
         let stay = |key| Stay::new(key, true, (0, Span::ZERO));
-        let stays = charter.founding_seats().into_iter().map(stay).collect();
+        let stays = charter.initial_seats().into_iter().map(stay).collect();
         History { stays, changes: Vec::new(), control: charter.genesis_control(), now: Span::ZERO }
     }
 

@@ -108,7 +108,7 @@ impl Replay {
             let engine = engines.engine(options.threads)?;
             Peer::new(&charter, key, engine, ground).map_err(ReplayError::Engine)
         };
-        let peers = charter.founding_seats().into_iter().map(peer).collect::<Result<_, _>>()?;
+        let peers = charter.initial_seats().into_iter().map(peer).collect::<Result<_, _>>()?;
         Ok(Replay { report: Report::default(), charter, options, state, head, peers })
     }
 

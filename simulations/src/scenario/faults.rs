@@ -11,7 +11,7 @@ use super::changes::ChangeForm;
 use super::{Duration, ScenarioError, moment, per_mille, wrong};
 use crate::faults::{self, Fault};
 use crate::random::Random;
-use crate::search::Wish;
+use crate::search::UserCommand;
 use crate::setup::Setup;
 
 /// The allowed slowdown factors.
@@ -82,17 +82,19 @@ pub(super) enum FaultForm {
     /// The owner changes the session.
     Change(ChangeForm),
     /// A user command.
-    Wish {
+    #[serde(rename = "wish")]
+    UserCommand {
         #[serde(with = "text::span")]
         at: Span,
         peer: usize,
-        wish: WishForm,
+        #[serde(rename = "wish")]
+        command: CommandForm,
     },
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum WishForm {
+pub(super) enum CommandForm {
     Pause,
     Resume,
     Leave,
@@ -117,7 +119,7 @@ impl FaultForm {
         random: &mut Random,
         regions: &[String],
         setup: &mut Setup,
-        wishes: &mut Vec<Wish>,
+        commands: &mut Vec<UserCommand>,
     ) -> Result<(), ScenarioError> {
         if self.span().is_some_and(|(at, until)| until <= at) {
             return Err(wrong("faults", "`until` must be later than `at`"));
@@ -176,15 +178,15 @@ impl FaultForm {
                 faults.push((moment(*at), Fault::Flip { peer: there(*peer)?, seed }));
             }
             FaultForm::Change(changes) => changes.add_to(setup)?,
-            FaultForm::Wish { at, peer, wish } => {
-                let command = match wish {
-                    WishForm::Pause => Command::Pause,
-                    WishForm::Resume => Command::Resume,
-                    WishForm::Leave => Command::Leave,
-                    WishForm::Finish => Command::Finish,
-                    WishForm::Reset => Command::Reset,
+            FaultForm::UserCommand { at, peer, command } => {
+                let command = match command {
+                    CommandForm::Pause => Command::Pause,
+                    CommandForm::Resume => Command::Resume,
+                    CommandForm::Leave => Command::Leave,
+                    CommandForm::Finish => Command::Finish,
+                    CommandForm::Reset => Command::Reset,
                 };
-                wishes.push(Wish { at: moment(*at), peer: there(*peer)?, command });
+                commands.push(UserCommand { at: moment(*at), peer: there(*peer)?, command });
             }
         }
         Ok(())

@@ -91,7 +91,7 @@ impl Scenario {
         let decided = |method| {
             let mut requested = draft.requested(method, self.expected_peers(&timed))?;
             draft.decided(requested.clone()).or_else(|error| {
-                // A value in `[session]`, such as a short `max_lag`, may rule out the crowd's method.
+                // A value in `[session]`, such as a short `max_lag`, may rule out the planned method.
                 requested.open.method = false;
                 let warning =
                     Some(format!("warning: `auto` takes the default preset, since TernLoCo fails: {error}"));
@@ -165,7 +165,7 @@ impl<'a> Draft<'a> {
         (base.stop_at, base.training.budget_tokens) = (Some(tokens), tokens);
         // An invalid committee is reported when the simulation starts.
         let committee = Some(setup.sealed_manifest().committee).filter(|committee| committee.check().is_ok());
-        base.committee = committee.unwrap_or_else(|| Committee::Steward { key: setup.signers()[0].key() });
+        base.committee = committee.unwrap_or_else(|| Committee::SoleVoter { key: setup.signers()[0].key() });
         let mut preset =
             Preset { model: base.model, method: base.method.clone(), training: base.training.clone() };
         if let (Some(cost), Some(_)) = (&scenario.cost_model, scenario.method_choice()?) {
@@ -274,7 +274,7 @@ impl<'a> Draft<'a> {
         name: Option<MethodName>,
     ) -> Result<Manifest, ScenarioError> {
         let named = name.map(|name| self.scenario.named(name));
-        if let Some(name) = named.filter(|name| name.is_for_silos() && !self.scenario.is_private()) {
+        if let Some(name) = named.filter(|name| name.is_for_sites() && !self.scenario.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
         }

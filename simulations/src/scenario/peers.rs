@@ -16,7 +16,7 @@ use crate::faults::Fault;
 use crate::flows::Access;
 use crate::network::Reach;
 use crate::random::Random;
-use crate::search::Wish;
+use crate::search::UserCommand;
 use crate::setup::{Lie, PeerSetup};
 use crate::updates::ValueLie;
 
@@ -272,11 +272,11 @@ impl PeersForm {
         peers: std::ops::Range<usize>,
         limit: Span,
         faults: &mut Vec<(Time, Fault)>,
-        wishes: &mut Vec<Wish>,
+        commands: &mut Vec<UserCommand>,
     ) {
         for peer in peers {
             if let Some(Duration(leave)) = self.leave {
-                wishes.push(Wish { at: moment(leave), peer, command: Command::Leave });
+                commands.push(UserCommand { at: moment(leave), peer, command: Command::Leave });
             }
             let Some(Duration(mean)) = self.fails_every else { continue };
             let mut at = random.exponential(mean);

@@ -16,9 +16,9 @@ use crate::network::Link;
 use crate::peer::SetupError;
 use crate::random::Random;
 use crate::report::write_file;
-use crate::search::Wish;
+use crate::search::UserCommand;
 use crate::setup::Setup;
-use crate::topology::CROWD;
+use crate::topology::MAX_FULL_MESH;
 use crate::world::World;
 
 /// A simulation's setup and its scheduled user commands.
@@ -27,7 +27,7 @@ pub struct Plan {
     /// The peers, configuration, links and faults.
     pub setup: Setup,
     /// The scheduled user commands.
-    pub wishes: Vec<Wish>,
+    pub commands: Vec<UserCommand>,
     /// Where each peer is.
     pub regions: Vec<String>,
 }
@@ -39,8 +39,8 @@ impl Plan {
     /// The session's configuration is invalid.
     pub fn world(&self) -> Result<World, SetupError> {
         let mut world = World::new(self.setup.clone())?;
-        for wish in &self.wishes {
-            world.command(wish.at, wish.peer, wish.command);
+        for command in &self.commands {
+            world.command(command.at, command.peer, command.command);
         }
         Ok(world)
     }
@@ -90,9 +90,9 @@ impl Scenario {
                 let reason = "an elected committee must begin with one voter; make the others candidates";
                 return Err(wrong("committee", reason));
             }
-            _ if self.committee == CommitteeForm::Elected && count > CROWD => {
+            _ if self.committee == CommitteeForm::Elected && count > MAX_FULL_MESH => {
                 let reason = format!(
-                    "with more than {CROWD} peers, not all peers are connected to each other, so the \
+                    "with more than {MAX_FULL_MESH} peers, not all peers are connected to each other, so the \
                      voters must be known in advance: use a named committee"
                 );
                 return Err(wrong("committee", reason));
@@ -116,22 +116,22 @@ impl Scenario {
         }
         let overhead = if self.network.overhead { ON_A_LINE } else { 1.0 };
         divide_bandwidths(&mut setup, overhead / LossyPath { loss: self.network.loss }.carried());
-        let mut wishes = Vec::new();
+        let mut commands = Vec::new();
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {
             let mut random = Random::new(self.seed, &format!("churn {index}"));
             let peers = first..first + group.count;
             let mut spells = Random::new(self.seed, &format!("spells {index}"));
             group.spells(&mut spells, peers.clone(), self.limit, &mut setup.faults);
-            group.churn(&mut random, peers, self.limit, &mut setup.faults, &mut wishes);
+            group.churn(&mut random, peers, self.limit, &mut setup.faults, &mut commands);
             first += group.count;
         }
         for (index, fault) in self.faults.iter().enumerate() {
             let mut random = Random::new(self.seed, &format!("fault {index}"));
-            fault.happen(&mut random, &regions, &mut setup, &mut wishes)?;
+            fault.happen(&mut random, &regions, &mut setup, &mut commands)?;
         }
         setup.faults.sort_by_key(|(at, _)| *at);
-        Ok((Plan { setup, wishes, regions }, chosen))
+        Ok((Plan { setup, commands, regions }, chosen))
     }
 
     /// What trains.
@@ -164,8 +164,8 @@ impl Scenario {
         setup.link = Link { latency, jitter, loss, duplicated, bandwidth: None };
         setup.detection = network.detection;
         if let Some(limit) = network.connection_limit {
-            if limit < CROWD {
-                return Err(wrong("network.connection-limit", format!("must be at least {CROWD}")));
+            if limit < MAX_FULL_MESH {
+                return Err(wrong("network.connection-limit", format!("must be at least {MAX_FULL_MESH}")));
             }
             setup.faults.push((Time(0), Fault::ConnectionLimit(limit)));
         }

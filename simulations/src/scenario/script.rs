@@ -238,7 +238,7 @@ impl Scenario {
         }
         let committee = match setup.sealed_manifest().committee {
             Committee::Elected { .. } => None,
-            Committee::Steward { .. } => Some("sole-voter".into()),
+            Committee::SoleVoter { .. } => Some("sole-voter".into()),
             Committee::Named { keys, .. } => {
                 Some(format!("named:{}", keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")))
             }

@@ -14,7 +14,7 @@ use driftless_presets::tuning;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{
-    self, Admission, DataFile, Houses, Manifest, Origin, Preset, Rows, Schema, Weight,
+    self, Admission, DataFile, Manifest, Origin, Preset, Rows, Schema, SiteSettings, Weight,
 };
 use driftless_protocol::model::Model;
 use driftless_tables::texts::{self, Forms};
@@ -176,7 +176,7 @@ pub(super) fn weigh_by_rows(manifest: &mut Manifest, rows: u64) {
     let capped = u32::try_from(10 * rows).ok().filter(|_| manifest.admission == Admission::Open);
     let at_most = capped.unwrap_or(u32::MAX);
     match &mut manifest.data {
-        manifest::Data::Table { rows: Rows::Houses(sites), .. } => sites.weight = Weight::Rows { at_most },
+        manifest::Data::Table { rows: Rows::Sites(sites), .. } => sites.weight = Weight::Rows { at_most },
         _ => manifest.max_site_weight = Some(at_most),
     }
 }
@@ -228,7 +228,7 @@ impl Loaded {
                 let weight = Weight::Rows { at_most: u32::try_from(samples_per_epoch).unwrap_or(u32::MAX) };
                 manifest::Data::Table {
                     schema: schema.clone(),
-                    rows: Rows::Houses(Houses { weight, start_with: 1 }),
+                    rows: Rows::Sites(SiteSettings { weight, start_with: 1 }),
                 }
             }
             (Source::Table { files, schema }, false) => {

@@ -136,7 +136,7 @@ impl Scenario {
         if !self.sets("training.budget_tokens") {
             let steps = setup.peers.iter().map(|peer| peer.possible_steps(self.limit));
             // FedCompass and sites with tables count the mean of the sites' tokens.
-            let counts_rounds = manifest.method.is_asynchronous() || manifest.data.houses().is_some();
+            let counts_rounds = manifest.method.is_asynchronous() || manifest.data.site_settings().is_some();
             let sites = setup.peers.iter().filter(|peer| peer.options.contribute).count().max(1);
             let steps = steps.sum::<f64>() / if counts_rounds { sites as f64 } else { 1.0 };
             let tokens = steps * f64::from(manifest.training.batch) * f64::from(manifest.model.context());

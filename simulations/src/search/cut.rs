@@ -11,7 +11,7 @@ pub struct Cut {
     /// Faults by their number.
     pub faults: Option<Vec<usize>>,
     /// User commands by their index.
-    pub wishes: Option<Vec<usize>>,
+    pub commands: Option<Vec<usize>>,
     /// Tokens at which the session ends.
     pub tokens: Option<u64>,
 }
@@ -24,8 +24,8 @@ impl Cut {
         if let Some(kept) = &self.faults {
             draw.setup.faults = pick(&draw.setup.faults, kept);
         }
-        if let Some(kept) = &self.wishes {
-            draw.wishes = pick(&draw.wishes, kept);
+        if let Some(kept) = &self.commands {
+            draw.commands = pick(&draw.commands, kept);
         }
         if let Some(tokens) = self.tokens {
             draw.setup.manifest.stop_at = Some(tokens);
@@ -34,7 +34,7 @@ impl Cut {
             draw.setup.peers.truncate(peers.max(1));
             let peers = draw.setup.peers.len();
             draw.setup.faults.retain(|(_, fault)| subject(fault).is_none_or(|peer| peer < peers));
-            draw.wishes.retain(|wish| wish.peer < peers);
+            draw.commands.retain(|command| command.peer < peers);
         }
         draw
     }
@@ -53,8 +53,8 @@ impl Cut {
         if let Some(faults) = &self.faults {
             text.push_str(&format!(" --faults {}", list(faults)));
         }
-        if let Some(wishes) = &self.wishes {
-            text.push_str(&format!(" --commands {}", list(wishes)));
+        if let Some(commands) = &self.commands {
+            text.push_str(&format!(" --commands {}", list(commands)));
         }
         if let Some(tokens) = self.tokens {
             text.push_str(&format!(" --tokens {tokens}"));

@@ -8,7 +8,7 @@ mod trial;
 mod volunteers;
 
 pub use cut::Cut;
-pub use draw::{Draw, Draw as GeneratedSimulation, Wish, Wish as UserCommand};
+pub use draw::{Draw, UserCommand};
 pub use shrink::shrink;
 pub use trial::{Finding, quietly, trace, try_out};
 

@@ -10,7 +10,7 @@ pub fn shrink(draw: &Draw, finding: Finding, on_progress: &mut dyn FnMut(&Cut)) 
     let mut cut = Cut {
         peers: Some(draw.setup.peers.len()),
         faults: Some((0..draw.setup.faults.len()).collect()),
-        wishes: Some((0..draw.wishes.len()).collect()),
+        commands: Some((0..draw.commands.len()).collect()),
         tokens: draw.setup.manifest.stop_at,
     };
     let mut finding = finding;
@@ -46,7 +46,7 @@ fn smaller(cut: &Cut) -> Vec<Cut> {
     };
     let faults = cut.faults.iter().flat_map(|kept| without(kept));
     all.extend(faults.map(|faults| Cut { faults: Some(faults), ..cut.clone() }));
-    let wishes = cut.wishes.iter().flat_map(|kept| without(kept));
-    all.extend(wishes.map(|wishes| Cut { wishes: Some(wishes), ..cut.clone() }));
+    let commands = cut.commands.iter().flat_map(|kept| without(kept));
+    all.extend(commands.map(|commands| Cut { commands: Some(commands), ..cut.clone() }));
     all
 }

@@ -87,8 +87,8 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     let mut world = World::new(draw.setup.clone()).map_err(impossible)?;
     // In every other simulation, an encoding takes up to two steps beside training.
     world.encoding = (draw.setup.seed % 2 == 1).then(|| draw.setup.peers[0].step);
-    for wish in &draw.wishes {
-        world.command(wish.at, wish.peer, wish.command);
+    for command in &draw.commands {
+        world.command(command.at, command.peer, command.command);
     }
     if world.charter().features.recovery && draw.setup.manifest.stop_at.is_none() {
         let has_recovered = super::remedies::recover(&mut world, draw, END).map_err(violated)?;

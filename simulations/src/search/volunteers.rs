@@ -48,7 +48,7 @@ pub(super) fn volunteers(seed: u64) -> Option<Draw> {
         // Such short batches count about half as many steps in the same time, and the nights must fall near the end.
         setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
     }
-    Some(Draw { setup, wishes: Vec::new(), everybody: true })
+    Some(Draw { setup, commands: Vec::new(), everybody: true })
 }
 
 /// Chooses the method; returns the steps between two contributions.

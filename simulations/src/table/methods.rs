@@ -285,7 +285,7 @@ impl Row {
         match self.kind {
             Kind::Synchronous { .. } => fingerprint::of_engine(&setup),
             _ => fingerprint::of_session(
-                &Plan { setup, wishes: Vec::new(), regions: Vec::new() },
+                &Plan { setup, commands: Vec::new(), regions: Vec::new() },
                 Time(u64::MAX),
             ),
         }

@@ -137,7 +137,7 @@ impl World {
         let key = self.peers[to].key;
         let is_joining =
             self.charter.features.planned_link.is_some() && !self.certified().control.has_part(&key);
-        if is_joining || self.topology.is_follower_in_crowd(to) {
+        if is_joining || self.topology.is_follower_in_overlay(to) {
             return u64::MAX;
         }
         let (peer, known) = (&self.peers[sender], &mut self.transfers.priorities[sender]);

@@ -23,7 +23,7 @@ impl World {
             Scheduled::Start(peer) => self.start(peer),
             Scheduled::Fault(fault) => self.fault(fault),
             Scheduled::Space(peer) => self.space(peer),
-            Scheduled::Wish { peer, command } => self.wish(peer, command),
+            Scheduled::UserCommand { peer, command } => self.command(peer, command),
             Scheduled::Link { a, b } => self.link(a, b),
             Scheduled::Encoded { peer, .. } if self.peers[peer].held.is_some() => {
                 self.peers[peer].waiting.push_back(happening);
@@ -144,13 +144,13 @@ impl World {
         self.look_around(peer);
         self.drain(peer)?;
         self.start_own_code(peer)?;
-        for command in std::mem::take(&mut self.peers[peer].wishes) {
-            self.wish(peer, command)?;
+        for command in std::mem::take(&mut self.peers[peer].commands) {
+            self.command(peer, command)?;
         }
         Ok(())
     }
 
-    fn wish(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
+    fn command(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
         match self.peers[peer].is_up() {
             true => {
                 // As in `node`, a pause or its end is stored at once, even while the driver waits for the disk.
@@ -161,7 +161,7 @@ impl World {
             }
             false => {
                 if self.peers[peer].ending().is_none() {
-                    self.peers[peer].wishes.push(command);
+                    self.peers[peer].commands.push(command);
                 }
                 Ok(())
             }

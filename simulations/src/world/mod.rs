@@ -81,9 +81,6 @@ pub struct Decided {
     pub sent: u64,
 }
 
-/// The usual name for a [`World`].
-pub type Simulation = World;
-
 /// A simulated session with all its peers.
 pub struct World {
     pub(crate) seed: u64,
@@ -283,7 +280,7 @@ impl World {
 
     /// Schedules a user command for a peer. If the peer is off then, it gets the command when it starts.
     pub fn command(&mut self, at: Time, peer: usize, command: Command) {
-        self.schedule(at, Scheduled::Wish { peer, command });
+        self.schedule(at, Scheduled::UserCommand { peer, command });
     }
 
     /// Makes a peer stay online after the session is complete, from its next start on, until it is stopped.

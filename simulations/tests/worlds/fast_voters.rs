@@ -1,4 +1,4 @@
-//! Invited crowds on home links, in which a few members turn out to have fast lines.
+//! Large invited sessions on home links, in which a few members turn out to have fast lines.
 
 use driftless_protocol::agreed::manifest::{FastRounds, TimedRounds};
 use driftless_protocol::basics::time::Span;
@@ -17,7 +17,7 @@ const HOMES: usize = 12;
 const FAST: [usize; 4] = [12, 13, 14, 15];
 
 /// The last four members have fast lines and this role. One of them crashes in the second `crash`.
-fn crowd(seed: u64, role: &str, crash: Option<u64>) -> World {
+fn many_peers(seed: u64, role: &str, crash: Option<u64>) -> World {
     world(setup(seed, role, crash))
 }
 
@@ -68,7 +68,7 @@ fn lengths(world: &World) -> [u64; 2] {
 #[test]
 fn fast_lines_are_elected_and_carry_finer_updates_for_all() {
     for seed in 1..=3 {
-        let mut world = crowd(seed, "candidate", None);
+        let mut world = many_peers(seed, "candidate", None);
         rounds(&mut world, 11);
         assert_eq!(voters(&world), FAST, "seed {seed}");
         let sent =
@@ -98,7 +98,7 @@ fn fast_links_that_join_as_reserves_are_elected() {
 
 #[test]
 fn a_fast_line_gets_no_seat_unless_its_member_is_a_candidate() {
-    let mut world = crowd(1, "contributor", None);
+    let mut world = many_peers(1, "contributor", None);
     let (_, counted, length) = rounds(&mut world, 11);
     assert_eq!((counted, length, voters(&world).len()), (16, lengths(&world)[0], 4));
     assert!(voters(&world).iter().all(|voter| *voter < HOMES));
@@ -126,7 +126,7 @@ fn slow_machines_that_skip_rounds_still_pass_results_on() {
 
 #[test]
 fn the_session_slows_down_and_continues_when_its_fast_voters_crash_or_leave() {
-    let mut world = crowd(1, "candidate", Some(450));
+    let mut world = many_peers(1, "candidate", Some(450));
     until(&mut world, 449_000, |_| false);
     assert_eq!(voters(&world), FAST);
     let (_, counted, length) = rounds(&mut world, 10);

@@ -13,7 +13,6 @@ mod command_line; // `driftless-sim` as it is typed
 mod commands; // pause, resume, finish, leave, stop
 mod counted_steps; // and how far they move the model
 mod crashes; // power cuts between any two outputs
-mod crowd; // more peers than can all know each other
 mod decoupled; // slots that do not wait for the slow
 mod determinism; // one seed, one trace
 mod digits; // CO2 and error feedback
@@ -28,9 +27,10 @@ mod federated; // FedCompass: no slots, a coordinator
 mod full_disks; // and drivers that wait for space
 mod honest_work; // no step is contributed twice
 mod invariants; // writes, progress, bounds
-mod joining; // late joiners, followers, laggards, stewards
+mod joining; // late joiners, followers, laggards, sole voters
 mod learning; // losses beside what the data allows
 mod liars; // an equivocator
+mod many_peers; // more peers than can all know each other
 mod masked; // sums of what nobody can read
 mod measurements; // durations, traces, lies about values, and what a summary says
 mod memory_faults;
@@ -49,7 +49,7 @@ mod random_worlds; // what a seed makes up
 mod real_files; // natural splits, the final model, and warnings about traces
 mod recorded; // a session computed again, and as a scenario
 mod recovery; // rollbacks, forks, and voters that switch off
+mod speedup;
 mod sweeps; // tables, figures and shards
 mod textbook; // the paper's loop without a session
-mod timed_rounds;
-mod worth; // the defaults for a crowd, and what it is worth
+mod timed_rounds; // the defaults for several peers, and their speedup

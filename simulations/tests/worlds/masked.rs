@@ -162,7 +162,7 @@ fn a_restart_in_a_round_of_three_costs_that_round_and_no_timeout() {
     complete(&mut world, 600);
 }
 
-/// Those of the search in which three houses stay that neither lie nor miscompute, and whose lines are not made for updates of an eighth the size.
+/// Those of the search in which three sites stay that neither lie nor miscompute, and whose lines are not made for updates of an eighth the size.
 #[test]
 fn random_simulations_finish_with_secure_aggregation() {
     let mut tried = 0;
@@ -171,9 +171,9 @@ fn random_simulations_finish_with_secure_aggregation() {
         let peers = &draw.setup.peers;
         let contributors = peers.iter().filter(|peer| peer.options.contribute).count();
         let leave = draw
-            .wishes
+            .commands
             .iter()
-            .filter(|wish| matches!(wish.command, Command::Leave | Command::Finish))
+            .filter(|command| matches!(command.command, Command::Leave | Command::Finish))
             .count();
         let thin = draw.setup.link.bandwidth.is_some() || peers.iter().any(|peer| peer.access.up.is_some());
         let broken =

@@ -72,7 +72,7 @@ fn every_name_gives_the_hyperparameters_of_its_preset() {
         let sites = [("split", "iid"), ("peers.0.count", "1")];
         let values = [
             &[("method", name.as_str()), ("forecast", "false")][..],
-            if name.is_for_silos() { &sites[..] } else { &[] },
+            if name.is_for_sites() { &sites[..] } else { &[] },
         ]
         .concat();
         let (found, mut preset) =

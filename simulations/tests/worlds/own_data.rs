@@ -50,7 +50,7 @@ fn sites_with_one_class_each_learn_a_table_together() {
     let common = "data = [\"rows.csv\"]\nlabel = \"kind\"\nlearning-rate = 0.01\nperiod = 10\ntokens = 9_000";
     for method in ["fedavg", "fedcompass"] {
         let world = run(folder.path(), &format!("{common}\nmethod = \"{method}\"\nsplit.classes = 1"));
-        let sites = world.charter().manifest.data.houses().unwrap();
+        let sites = world.charter().manifest.data.site_settings().unwrap();
         assert_eq!(sites.weight, Weight::Rows { at_most: u32::MAX });
         assert!(world.peers()[0].accuracy().unwrap() > 0.9, "{method}: {:?}", world.peers()[0].accuracy());
     }

@@ -103,7 +103,7 @@ impl Job {
         let preset = Overrides { method: Some(requested.method(&preset.model, false)), ..given }
             .apply(preset)
             .unwrap();
-        let mut draft = preset.manifest(Committee::Elected { founder: creator }, setup.manifest.data.clone());
+        let mut draft = preset.manifest(Committee::Elected { creator }, setup.manifest.data.clone());
         (draft.admission, draft.stop_at, draft.rules) =
             (Admission::Invitation { issuer: creator }, Some(self.tokens), EXTENSIBLE_RULES);
         draft.set_owner(Some(creator));

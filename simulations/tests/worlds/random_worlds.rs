@@ -164,7 +164,7 @@ fn a_finding_is_shrunk_to_what_it_takes() {
     let (cut, finding) = shrink(&draw, finding, &mut |_| {});
     assert!(matches!(finding, Finding::Stuck(_)));
     // One that is off is enough where it is the only one.
-    let left = (cut.peers, cut.faults.clone(), cut.wishes.clone());
+    let left = (cut.peers, cut.faults.clone(), cut.commands.clone());
     assert_eq!(left, (Some(1), Some(vec![before]), Some(vec![])));
     assert!(try_out(&cut.of(&draw)).is_err());
 }

@@ -107,7 +107,7 @@ fn a_recorded_session_has_its_configuration_peers_and_times_and_runs() {
     // The clock of the estimate stands still while slots are decided.
     let start = plan.setup.peers[4].start;
     assert!((at(2_500)..=at(6_000)).contains(&start), "{start:?}");
-    let [leave] = plan.wishes[..] else { panic!("{:?}", plan.wishes) };
+    let [leave] = plan.commands[..] else { panic!("{:?}", plan.commands) };
     assert_eq!((leave.peer, leave.command), (4, Command::Leave));
     assert!((at(6_000)..=at(12_000)).contains(&leave.at), "{leave:?}");
 

@@ -33,7 +33,7 @@ fn every_scenario_comes_to_its_end() {
         scenario.model = None;
         let plan = scenario.plan().unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         if plan.setup.peers.len() > 200 {
-            // A measurement of minutes: `crowd` is its short form.
+            // A measurement of minutes: `many_peers` is its short form.
             continue;
         }
         let voters: Vec<usize> =

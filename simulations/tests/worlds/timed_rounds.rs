@@ -129,7 +129,7 @@ fn several_joiners_catch_up_although_snapshots_are_large() {
 }
 
 #[test]
-fn a_distant_peer_catches_up_with_a_crowd_on_a_fast_network() {
+fn a_distant_peer_catches_up_with_many_peers_on_a_fast_network() {
     let mut setup = setup(REAL, 10, &[&[(66, 0); 8][..], &[(66, 10)]].concat());
     let far = Link { latency: Span::millis(150), ..setup.link };
     setup.special.extend((0..8).flat_map(|peer| [(peer, 8, far), (8, peer, far)]));

@@ -52,7 +52,7 @@ fn the_manifest_reference_names_every_field() {
     for model in ["gpt:tiny", "llama:tiny", "mlp:4-4-2", "cnn:8x1-8-10", "logistic:4", "linear:4-2"] {
         for method in MethodName::ALL {
             let preset = Manifest::preset(model).unwrap().with_method(method);
-            let committee = Committee::Elected { founder: PeerKey::default() };
+            let committee = Committee::Elected { creator: PeerKey::default() };
             let manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 });
             collect_keys(&serde_json::to_value(manifest).unwrap(), &mut fields);
         }

@@ -6,10 +6,10 @@
 #![allow(unreachable_pub, reason = "a program has no public API")]
 
 mod cluster;
-mod crowd;
 mod homes;
 mod limits;
 mod links;
+mod many_peers;
 mod stalls;
 mod throttled;
 mod whole_job;
@@ -27,7 +27,8 @@ enum Measurement {
     Stalls(stalls::Arguments),
     Limits(limits::Arguments),
     Links(links::Arguments),
-    Crowd(crowd::Arguments),
+    #[command(name = "crowd")]
+    ManyPeers(many_peers::Arguments),
     WholeJob(whole_job::Arguments),
     Throttled(throttled::Arguments),
     Homes(homes::Arguments),
@@ -39,7 +40,7 @@ fn main() -> ExitCode {
         Measurement::Stalls(arguments) => stalls::run(arguments),
         Measurement::Limits(arguments) => limits::run(arguments),
         Measurement::Links(arguments) => links::run(arguments),
-        Measurement::Crowd(arguments) => crowd::run(arguments),
+        Measurement::ManyPeers(arguments) => many_peers::run(arguments),
         Measurement::WholeJob(arguments) => whole_job::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Homes(arguments) => homes::run(arguments),

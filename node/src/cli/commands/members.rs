@@ -16,7 +16,7 @@ use crate::terminal::files;
 use crate::terminal::output::Output;
 use crate::terminal::report::{noise_parts, noise_text};
 use driftless_output::table;
-use driftless_runtime::offline::silos::{self, Silo};
+use driftless_runtime::offline::site_statistics::{self, SiteStatistics};
 use driftless_runtime::offline::verify;
 use driftless_runtime::offline::{self, Offline};
 use driftless_runtime::privacy::log::Logbook;
@@ -57,8 +57,8 @@ struct Row<'a> {
     /// Slots in which it was counted; in a federated session updates that it delivered.
     counted: u32,
     /// Statistics of its updates, in a federated session.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    silo: Option<&'a Silo>,
+    #[serde(rename = "silo", skip_serializing_if = "Option::is_none")]
+    site: Option<&'a SiteStatistics>,
     /// The validation metrics that it reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     held_out: Option<&'a Figures>,
@@ -81,8 +81,8 @@ struct DeclaredNoise {
 impl Row<'_> {
     fn cells(&self) -> Vec<String> {
         let mut cells = vec![self.member.short()];
-        match self.silo {
-            Some(silo) => cells.extend(silos::cells(silo)),
+        match self.site {
+            Some(site) => cells.extend(site_statistics::cells(site)),
             None => cells.extend([self.joined.to_string(), self.counted.to_string()]),
         }
         let reported = |metrics: &Figures| match metrics.accuracy {
@@ -95,7 +95,7 @@ impl Row<'_> {
             accuracy: metrics.accuracy.map(f64::from),
         });
         cells.push(latest.as_ref().or(self.held_out).map(reported).unwrap_or_default());
-        cells.push(match (self.voter, self.silo) {
+        cells.push(match (self.voter, self.site) {
             (false, _) => String::new(),
             (true, Some(_)) => "coordinates".into(),
             (true, None) => "votes".into(),
@@ -171,7 +171,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;
     let federated = charter.manifest.method.is_asynchronous();
-    let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
+    let sites = if federated { site_statistics::read(&folder, &charter)? } else { Default::default() };
     let credit = verify::credit(&folder, &charter)?;
     let none = Total::default();
     let (reported, clipped) = (held_out::all(&folder), CLIPPED.read(&folder));
@@ -184,7 +184,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         joined: member.joined,
         voter: state.control.seat_of(&member.key).is_some(),
         counted: member.counted,
-        silo: silos.get(&member.key),
+        site: sites.get(&member.key),
         held_out: reported.get(&member.key),
         validation: validated.get(&member.key),
         clipped: clipped.get(&member.key),
@@ -200,7 +200,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         .map(|(key, total)| Former { event: "former_member", member: *key, totals: Totals::of(total) })
         .collect();
 
-    let known: &[&str] = if federated { &silos::HEAD } else { &["joined at", "counted"] };
+    let known: &[&str] = if federated { &site_statistics::HEAD } else { &["joined at", "counted"] };
     let head: Vec<&str> =
         ["member"].iter().chain(known).chain(&["held out", "", "tokens", "name"]).copied().collect();
     let cells = || rows.iter().map(Row::cells).chain(former.iter().map(|one| one.cells(head.len())));

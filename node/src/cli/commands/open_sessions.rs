@@ -99,7 +99,7 @@ impl Session {
             session,
             height: 0,
             block: session,
-            seats: charter.founding_seats(),
+            seats: charter.initial_seats(),
             addresses: listed.addresses,
             ticket: None,
         };

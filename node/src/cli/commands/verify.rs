@@ -13,7 +13,7 @@ use crate::terminal::output::Output;
 use crate::terminal::verification::with_progress;
 use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::offline;
-use driftless_runtime::offline::verify::{FoundedOn, Verified, verify};
+use driftless_runtime::offline::verify::{ParentSession, Verified, verify};
 use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
@@ -115,7 +115,7 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
         "dir": text(folder.path()),
         "session": verified.session,
         "name": verified.name,
-        "founded_on": verified.founded_on.as_ref().map(|parent| json!({
+        "founded_on": verified.parent.as_ref().map(|parent| json!({
             "session": parent.session,
             "height": parent.height,
             "digest": parent.digest,
@@ -175,13 +175,13 @@ fn text_of(folder: &SessionFolder, verified: &Verified) -> String {
          {states}{unfollowed}\n  digest {digest}: {problems}",
         text(folder.path()),
         voters.join(" "),
-        verified.founded_on.as_ref().map(text_of_parent).unwrap_or_default(),
+        verified.parent.as_ref().map(text_of_parent).unwrap_or_default(),
         bytes(verified.bytes)
     )
 }
 
-fn text_of_parent(parent: &FoundedOn) -> String {
-    let FoundedOn { session, height, digest, certified } = parent;
+fn text_of_parent(parent: &ParentSession) -> String {
+    let ParentSession { session, height, digest, certified } = parent;
     let known = match certified {
         true => "certified in that session, according to its local folder",
         false => "not checked, because that session's certificate is not available here",

@@ -34,7 +34,7 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
     }
     // Zeroth-order methods can barely train a language model from scratch.
     let is_small =
-        options.method.is_some_and(|method| method.preset().is_fine_tuning() || method.is_for_silos());
+        options.method.is_some_and(|method| method.preset().is_fine_tuning() || method.is_for_sites());
     let name = options.model.as_deref().unwrap_or(if is_small { "mlp:64-32-10" } else { "gpt:tiny" });
     let preset = Manifest::preset(name).map_err(usage)?;
     if preset.model.vocabulary().is_some_and(|tokens| tokens > 256) {
@@ -50,13 +50,13 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
 
 /// The demo has no options for columns, so it fills missing values.
 fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
-    let wishes = SchemaOptions {
+    let columns = SchemaOptions {
         gaps: Gaps::Filled,
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
         ..SchemaOptions::default()
     };
-    let (described, _) = describe(&options.data, &wishes, &Reading::default())?;
+    let (described, _) = describe(&options.data, &columns, &Reading::default())?;
     let notes = Profile::read(&options.data, &described.schema, &Reading::default(), true)?.notes();
     schema::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
     Ok(described.schema)
@@ -69,7 +69,7 @@ fn bundled_table(example: Example, model: Model) -> Result<Schema, CommandError>
     let path: PathBuf = folder.path().join(example.name);
     write(&path, example.bytes)?;
     let scaling = if matches!(model, Model::Logistic(_)) { Scaling::Largest } else { Scaling::Alike };
-    let wishes =
+    let columns =
         SchemaOptions { outputs: Wanted::Whole(model).outputs(), scaling, ..SchemaOptions::default() };
-    Ok(describe(&[path], &wishes, &Reading::default())?.0.schema)
+    Ok(describe(&[path], &columns, &Reading::default())?.0.schema)
 }

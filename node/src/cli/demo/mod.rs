@@ -8,7 +8,7 @@
 //! | `processes` | supervises the peers until the session ends |
 //! | `totals` | aggregates the peers' events |
 //! | `table`, `summary` | the live table and the final summary |
-//! | `silos` | private data and different speeds, for federated methods |
+//! | `sites` | private data and different speeds, for federated methods |
 //! | `slot` | `bench slot`: a demo with almost no training |
 
 #[allow(unreachable_pub)]
@@ -20,7 +20,7 @@ mod processes;
 #[allow(unreachable_pub)]
 mod setup;
 #[allow(unreachable_pub)]
-mod silos;
+mod sites;
 mod slot;
 #[allow(unreachable_pub)]
 mod summary;
@@ -54,7 +54,7 @@ use crate::terminal::output::Output;
 use crate::terminal::signals::Signals;
 use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::device::cores;
-use driftless_runtime::offline::silos::{Silo, silos as silos_of};
+use driftless_runtime::offline::site_statistics::{SiteStatistics, read as statistics_of};
 use driftless_runtime::offline::verify;
 use driftless_runtime::offline::{self, Offline};
 use processes::Processes;
@@ -204,7 +204,7 @@ pub(crate) async fn train(
     let table = Table::new(output, stage.facts);
     let totals = Processes::new(stage, table, output, signals).run().await?;
     let summary = Summary::of(&totals, &dirs, &site_statistics(&totals, &dirs)?);
-    if !totals.facts.silos && losses_differ(&totals) {
+    if !totals.facts.sites && losses_differ(&totals) {
         output.note(
             "warning: peers computed different validation losses for the same state; the first is shown",
         );
@@ -243,7 +243,7 @@ pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandErr
     let usual =
         if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
     let named = options.method.unwrap_or(usual.into());
-    let (method, silos) = (named.preset(), named.is_for_silos());
+    let (method, sites) = (named.preset(), named.is_for_sites());
     let peers = usize::from(options.peers);
     let overrides = Overrides {
         period: options.period,
@@ -275,7 +275,7 @@ pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandErr
     let shortest = if options.slots.is_some() { longest } else { Span::seconds(1) };
     Ok(Plan {
         peers,
-        silos,
+        sites,
         source: FixedPreset {
             preset,
             schema,
@@ -314,9 +314,9 @@ fn introduce(plan: &Plan, workspace: &Workspace, output: Output) {
         plan.stop_at,
         workspace.path().display()
     ));
-    if plan.silos {
+    if plan.sites {
         let times: Vec<String> =
-            silos::step_times(plan.peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
+            sites::step_times(plan.peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
         output.note(&format!(
             "Each peer is a site with its own rows. Their steps take {} ms, and peer 0 is the coordinator.",
             times.join(", ")
@@ -341,11 +341,14 @@ fn opening_lines(dir: &Path) -> Result<String, CommandError> {
 }
 
 /// Reads the per-site statistics from the first peer's chain.
-fn site_statistics(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey, Silo>, CommandError> {
-    let Some(dir) = dirs.first().filter(|_| totals.facts.silos) else { return Ok(BTreeMap::new()) };
+fn site_statistics(
+    totals: &Totals,
+    dirs: &[PathBuf],
+) -> Result<BTreeMap<PeerKey, SiteStatistics>, CommandError> {
+    let Some(dir) = dirs.first().filter(|_| totals.facts.sites) else { return Ok(BTreeMap::new()) };
     let folder = offline::find(dir, None)?;
     let charter = verify::charter_of(&folder)?;
-    Ok(silos_of(&folder, &charter)?)
+    Ok(statistics_of(&folder, &charter)?)
 }
 
 fn what_next(workspace: &Workspace, rows: bool) -> String {

@@ -11,7 +11,7 @@ use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::basics::identity::Signer;
 
 use super::children::ChildSpec;
-use super::silos;
+use super::sites;
 use super::totals::Facts;
 use crate::creation::config::{self};
 use crate::creation::request::{Created, Creator, Request, Sites, Voters};
@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     /// Number of peers.
     pub peers: usize,
     /// Whether this is a federated demo, in which each peer has its own data and the first coordinates.
-    pub silos: bool,
+    pub sites: bool,
     /// The model, its hyperparameters and the slot deadlines.
     pub source: FixedPreset,
     /// The value of `--seed`.
@@ -83,8 +83,8 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let request = Request {
         data: data.clone(),
         seed: plan.seed,
-        voters: Some(if plan.silos { Voters::Sole } else { Voters::Named(voters) }),
-        sites: Sites { are_private: plan.silos, have_equal_weights: true, minimum: None },
+        voters: Some(if plan.sites { Voters::Sole } else { Voters::Named(voters) }),
+        sites: Sites { are_private: plan.sites, have_equal_weights: true, minimum: None },
         stop_at: Some(plan.stop_at),
         ..Request::new("demo", Source::Preset(plan.source.clone()))
     };
@@ -94,9 +94,9 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         output: Output::new(false),
         will_run: true,
     })?;
-    let seats = created.manifest.manifest().committee.founding_seats();
-    let parts: Vec<Vec<PathBuf>> = match plan.silos {
-        true => silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect(),
+    let seats = created.manifest.manifest().committee.initial_seats();
+    let parts: Vec<Vec<PathBuf>> = match plan.sites {
+        true => sites::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect(),
         false => vec![data; plan.peers],
     };
     let session = created.manifest.id();
@@ -109,8 +109,8 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     files::write(&invitation_path, invitation.to_text()?, &inputs)?;
     let path = PathBuf::from("this program");
     let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
-    let steps: Vec<Duration> = match plan.silos {
-        true => silos::step_times(plan.peers).collect(),
+    let steps: Vec<Duration> = match plan.sites {
+        true => sites::step_times(plan.peers).collect(),
         false => vec![Duration::ZERO; plan.peers],
     };
     let child = |(((dir, data), step), device): (((&PathBuf, &Vec<PathBuf>), &Duration), &Device)| {
@@ -126,7 +126,7 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         parameters: plan.source.preset.model.parameters(),
         stop_at: plan.stop_at,
         rows: plan.source.preset.model.vocabulary().is_none(),
-        silos: plan.silos,
+        sites: plan.sites,
     };
     Ok(Stage {
         children: dirs.iter().zip(&parts).zip(&steps).zip(plan.devices.iter().cycle()).map(child).collect(),

@@ -107,7 +107,7 @@ fn plan(options: &BenchSlotOptions) -> Result<Plan, CommandError> {
     training.budget_tokens = stop_at;
     Ok(Plan {
         peers,
-        silos: false,
+        sites: false,
         source: FixedPreset {
             preset: Preset { model: Model::Gpt(shape), method, training },
             schema: None,

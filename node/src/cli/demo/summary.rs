@@ -10,7 +10,7 @@ use super::totals::{Peer, Totals};
 use crate::terminal::output::duration;
 use driftless_output::table;
 use driftless_protocol::basics::quantity::bytes;
-use driftless_runtime::offline::silos::{self, Silo};
+use driftless_runtime::offline::site_statistics::{self, SiteStatistics};
 
 /// The last object of `demo --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -64,14 +64,18 @@ pub(crate) struct PeerSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accuracy: Option<f64>,
     /// Its statistics at the coordinator, if there is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub silo: Option<Silo>,
+    #[serde(rename = "silo", skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteStatistics>,
 }
 
 impl Summary {
-    /// Summarizes the reported events. `dirs` are the peers' folders, and `silos` the per-site statistics
+    /// Summarizes the reported events. `dirs` are the peers' folders, and `sites` the per-site statistics
     /// from the chain.
-    pub(crate) fn of(totals: &Totals, dirs: &[PathBuf], silos: &BTreeMap<PeerKey, Silo>) -> Summary {
+    pub(crate) fn of(
+        totals: &Totals,
+        dirs: &[PathBuf],
+        sites: &BTreeMap<PeerKey, SiteStatistics>,
+    ) -> Summary {
         let facts = totals.facts;
         let others = facts.peers.saturating_sub(1) as u64;
         let sent: u64 = totals.peers.iter().map(Peer::bytes_sent).sum();
@@ -87,8 +91,8 @@ impl Summary {
             bytes_sent: peer.bytes_sent(),
             bytes_received: peer.bytes_received(),
             tokens_per_second: peer.tokens_per_second(facts),
-            accuracy: peer.accuracy.filter(|_| facts.silos),
-            silo: peer.key.as_ref().and_then(|key| silos.get(key)).cloned(),
+            accuracy: peer.accuracy.filter(|_| facts.sites),
+            site: peer.key.as_ref().and_then(|key| sites.get(key)).cloned(),
         };
         Summary {
             event: "summary",
@@ -138,23 +142,23 @@ impl Summary {
             format!("; data-parallel training sends {factor:.0} times as much")
         });
         lines.push(format!("Each peer sent {}{overhead}{factor}.", bytes(sent)));
-        lines.extend(self.silos());
+        lines.extend(self.sites());
         lines.join("\n")
     }
 }
 
 impl Summary {
     /// A line for each site, and the lowest accuracy.
-    fn silos(&self) -> Vec<String> {
+    fn sites(&self) -> Vec<String> {
         let line = |(index, peer): (usize, &PeerSummary)| {
-            let silo = peer.silo.as_ref()?;
+            let site = peer.site.as_ref()?;
             let right = peer.accuracy.map_or("-".into(), |share| format!("{:.1}%", 100.0 * share));
-            Some([&[index.to_string()][..], &silos::cells(silo), &[right]].concat())
+            Some([&[index.to_string()][..], &site_statistics::cells(site), &[right]].concat())
         };
         let rows: Vec<Vec<String>> = self.peers.iter().enumerate().filter_map(line).collect();
         let worst = self.peers.iter().filter_map(|peer| peer.accuracy).min_by(f64::total_cmp);
         let worst = worst.map(|share| format!("The lowest accuracy at any site is {:.1}%.", 100.0 * share));
-        let head = ["site"].iter().chain(&silos::HEAD).chain(&["acc."]);
+        let head = ["site"].iter().chain(&site_statistics::HEAD).chain(&["acc."]);
         let sites = (!rows.is_empty()).then(|| format!("\n{}", table(0, head, rows)));
         sites.into_iter().chain(worst).collect()
     }
@@ -179,7 +183,7 @@ fn difference(totals: &Totals) -> Option<String> {
 /// The accuracy on the shared validation set, or the mean over the sites' own sets.
 fn accuracy(totals: &Totals) -> Option<f64> {
     let found: Vec<f64> = totals.peers.iter().filter_map(|peer| peer.accuracy).collect();
-    match totals.facts.silos {
+    match totals.facts.sites {
         true if !found.is_empty() => Some(found.iter().sum::<f64>() / found.len() as f64),
         _ => found.first().copied(),
     }

@@ -223,8 +223,7 @@ fn check_data(manifest: &Manifest, data: &[PathBuf], tokenizer: Option<&Path>) -
 
 /// Rejects a manifest whose only voter is another key, since that session could never start.
 fn check_creator(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
-    let (Committee::Elected { founder: creator } | Committee::Steward { key: creator }) = &manifest.committee
-    else {
+    let (Committee::Elected { creator } | Committee::SoleVoter { key: creator }) = &manifest.committee else {
         return Ok(());
     };
     match *creator == signer.key() {

@@ -144,8 +144,8 @@ fn draft(
     let settings = forecast::for_likely_peers(settings, request);
     outlook
         .details
-        .extend(forecast::worth(&settings, request, useful_peers).map(|text| format!("plan: {text}")));
-    outlook.worth = forecast::brief_worth(&settings, request);
+        .extend(forecast::speedup(&settings, request, useful_peers).map(|text| format!("plan: {text}")));
+    outlook.speedup = forecast::brief_speedup(&settings, request);
     draft.manifest = settings.manifest;
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;

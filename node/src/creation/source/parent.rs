@@ -158,7 +158,7 @@ impl Parent {
     fn voters(&self, output: Output) -> Voters {
         match self.manifest.committee {
             Committee::Elected { .. } => Voters::Elected,
-            Committee::Steward { .. } => Voters::Sole,
+            Committee::SoleVoter { .. } => Voters::Sole,
             Committee::Named { .. } => {
                 output.note(
                     "note: this peer is the sole voter, since the named voters may be gone; --committee named:KEY,... names them again",

@@ -41,7 +41,7 @@ impl FixedPreset {
         let samples =
             tables::open(&request.data, &schema, &Reading::default(), seed, Repeats::Together)?.samples();
         let rows = match request.sites.are_private {
-            true => Rows::Houses(request.site_settings(samples)),
+            true => Rows::Sites(request.site_settings(samples)),
             false => table::shared(&request.data, None, samples)?,
         };
         Ok(table::draft_with(config, schema, rows, seed)?)

@@ -145,7 +145,7 @@ impl Script {
         // Only Streaming DiLoCo has an outer momentum.
         let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
         if request.method(&preset.model) != method && !has_outer_step {
-            preset.method = external::for_crowd(&preset.method, request.peers.count());
+            preset.method = external::for_peers(&preset.method, request.peers.count());
             preset = request.overrides.apply(preset)?;
         }
         let mut config = request.config(preset, creator.signer.key())?;

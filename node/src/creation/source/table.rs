@@ -149,11 +149,11 @@ impl TableModel {
         if !has_end {
             sites.start_with = request.sites.minimum.unwrap_or(2);
         }
-        Ok(Rows::Houses(sites))
+        Ok(Rows::Sites(sites))
     }
 }
 
-/// Turns a schema's wish for balanced classes into the frequencies that move the decision, so that probabilities stay true.
+/// Turns a schema's request for balanced classes into the frequencies that move the decision, so that probabilities stay true.
 fn balance(
     schema: &mut Schema,
     shares: Option<Vec<f32>>,

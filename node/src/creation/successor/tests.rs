@@ -9,7 +9,7 @@ use driftless_protocol::method::MethodName;
 
 use super::*;
 use driftless_runtime::offline::fixture::Run;
-use driftless_runtime::offline::verify::FoundedOn;
+use driftless_runtime::offline::verify::ParentSession;
 use driftless_runtime::session::node::genesis_state;
 use driftless_runtime::store::{Folder, Options, SessionStore};
 
@@ -23,7 +23,7 @@ fn options() -> SuccessionOptions {
         tokenizer: None,
         overrides: Overrides::default(),
         pacing: None,
-        committee: Committee::Elected { founder: key },
+        committee: Committee::Elected { creator: key },
         admission: Admission::Invitation { issuer: key },
         combine: None,
         stop_at: None,
@@ -227,7 +227,7 @@ fn verify_says_where_a_session_comes_from_and_looks_it_up_beside_it() {
     let (session, digest) = (run.charter.session, run.state.digest());
     for (verified, certified) in [(far, false), (near, true)] {
         assert_eq!(verified.problems, []);
-        assert_eq!(verified.founded_on, Some(FoundedOn { session, height: 4, digest, certified }));
+        assert_eq!(verified.parent, Some(ParentSession { session, height: 4, digest, certified }));
     }
 }
 
@@ -254,6 +254,6 @@ fn verify_finds_a_manifest_that_says_of_its_parent_what_was_never_certified() {
         let verified = verify(&folder, false, &mut |_| {}).unwrap();
         assert_eq!(verified.problems.len(), 1, "{:?}", verified.problems);
         assert!(verified.problems[0].reason.contains("it was created from"), "{}", verified.problems[0]);
-        assert!(!verified.founded_on.unwrap().certified);
+        assert!(!verified.parent.unwrap().certified);
     }
 }

@@ -55,7 +55,7 @@ impl Foreground {
         let hosted = self.sessions.values().find(|hosted| Some(&hosted.id) == line.session.as_ref());
         let Some(text) = line.report.text().map(|text| self.labelled(hosted, &text)) else { return };
         // An invitation is a secret, and the driver logs its own warnings.
-        if !matches!(line.report, Report::Founded { .. } | Report::Warning { .. }) {
+        if !matches!(line.report, Report::Created { .. } | Report::Warning { .. }) {
             log_file::write(&text);
         }
         if !self.output.is_json() {

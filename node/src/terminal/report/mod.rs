@@ -69,14 +69,15 @@ pub enum Report {
         dir: String,
     },
     /// A session was created on this node.
-    Founded {
+    #[serde(rename = "founded")]
+    Created {
         /// The session's name.
         name: String,
         /// The invitation's text.
         invitation: String,
         /// The parent state, if it continues another session.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        founded_on: Option<ParentState>,
+        #[serde(rename = "founded_on", default, skip_serializing_if = "Option::is_none")]
+        parent: Option<ParentState>,
     },
     /// A session's files are being downloaded.
     Fetching {

@@ -42,8 +42,8 @@ impl Report {
                 Some(address) => format!("peer {} listens on {address}", key.short()),
                 None => format!("peer {} listens", key.short()),
             },
-            Report::Founded { name, invitation, founded_on } => {
-                let on = founded_on.as_ref().map(ParentState::text).unwrap_or_default();
+            Report::Created { name, invitation, parent } => {
+                let on = parent.as_ref().map(ParentState::text).unwrap_or_default();
                 format!(
                     "created session {name}{on}. Others can join with:\n\n  driftless join {invitation}\n"
                 )

@@ -231,9 +231,9 @@ fn remove(control: &mut ControlPage, seat: usize) {
 
 /// The key that may sign the reset in this block, as far as the block shows by itself.
 fn resetter_in(charter: &Charter, block: &Block) -> Option<PeerKey> {
-    let Committee::Elected { founder } = charter.manifest.committee else { return None };
+    let Committee::Elected { creator } = charter.manifest.committee else { return None };
     let Some(first) = charter.manifest.owner.filter(|_| charter.features.recovery) else {
-        return Some(founder);
+        return Some(creator);
     };
     change_requests(&block.items).try_fold(first, |owner, request| match request.content.change {
         Change::Owner(next)
@@ -283,8 +283,8 @@ pub struct Sitting {
 
 impl Sitting {
     /// The initial committee, from the manifest.
-    pub fn founding(charter: &Charter) -> Sitting {
-        Sitting { since: 0, generation: 0, seats: charter.founding_seats() }
+    pub fn initial(charter: &Charter) -> Sitting {
+        Sitting { since: 0, generation: 0, seats: charter.initial_seats() }
     }
 
     /// The committee of a state.
@@ -345,8 +345,8 @@ pub struct Committees {
 
 impl Committees {
     /// The history of a session whose seats have not changed yet.
-    pub fn founding(charter: &Charter) -> Committees {
-        Committees { sittings: vec![Sitting::founding(charter)] }
+    pub fn initial(charter: &Charter) -> Committees {
+        Committees { sittings: vec![Sitting::initial(charter)] }
     }
 
     /// Advances to the next block that changed the seats. Returns whether it is the next one and is

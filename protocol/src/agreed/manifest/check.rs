@@ -83,7 +83,7 @@ impl Manifest {
             )?;
         }
         if self.method.is_asynchronous() {
-            let sole_voter = matches!(self.committee, Committee::Steward { .. });
+            let sole_voter = matches!(self.committee, Committee::SoleVoter { .. });
             need(
                 sole_voter,
                 "committee",
@@ -200,7 +200,7 @@ impl Manifest {
     /// The pages of all members' gradient estimates must fit in a list that can be sent to other peers.
     fn check_estimates(&self) -> Result<(), ManifestError> {
         let Some(members) = self.method.estimates() else { return Ok(()) };
-        let seats = self.committee.founding_seats().len();
+        let seats = self.committee.initial_seats().len();
         need(
             seats <= usize::from(members),
             "method.members",
@@ -383,7 +383,7 @@ fn check_data(data: &Data) -> Result<(), ManifestError> {
                     )?;
                     check_files(files, *samples_per_epoch)
                 }
-                Rows::Houses(sites) => {
+                Rows::Sites(sites) => {
                     let some = (1..=limits::COUNTED).contains(&usize::from(sites.start_with));
                     need(some, "data.table.rows.houses.start_with", sites.start_with, "1 to 256")
                 }

@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::schema::{Houses, Rows, Schema};
+use super::schema::{Rows, Schema, SiteSettings};
 use crate::basics::identity::Hash;
 
 /// The session's dataset.
@@ -37,7 +37,7 @@ pub enum Data {
         start_with: u16,
     },
     /// The datasets of an external model, of which each site has its own.
-    Sites(Houses),
+    Sites(SiteSettings),
 }
 
 /// Which peers hold the dataset.
@@ -72,7 +72,7 @@ impl Data {
             Data::Indexed { samples_per_epoch, .. } => {
                 Held::ByAll { files: &[], samples_per_epoch: *samples_per_epoch }
             }
-            Data::Table { rows: Rows::Houses(_), .. } | Data::Sites(_) => {
+            Data::Table { rows: Rows::Sites(_), .. } | Data::Sites(_) => {
                 Held::ByEach { max_tokens_per_slot: u64::MAX }
             }
         }
@@ -98,9 +98,9 @@ impl Data {
     }
 
     /// The settings for sites that keep their own rows.
-    pub fn houses(&self) -> Option<&Houses> {
+    pub fn site_settings(&self) -> Option<&SiteSettings> {
         match self {
-            Data::Table { rows: Rows::Houses(houses), .. } | Data::Sites(houses) => Some(houses),
+            Data::Table { rows: Rows::Sites(sites), .. } | Data::Sites(sites) => Some(sites),
             _ => None,
         }
     }
@@ -109,7 +109,7 @@ impl Data {
     pub(crate) fn start_with(&self) -> u16 {
         match self {
             Data::Indexed { start_with, .. } => *start_with,
-            _ => self.houses().map_or(0, |sites| sites.start_with),
+            _ => self.site_settings().map_or(0, |sites| sites.start_with),
         }
     }
 }

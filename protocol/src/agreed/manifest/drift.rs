@@ -43,7 +43,7 @@ impl Manifest {
     fn has_fedavgs_merge(&self) -> bool {
         let Method::StreamingDiLoCo(method) = &self.method else { return false };
         self.model.is_external()
-            && self.data.houses().is_some()
+            && self.data.site_settings().is_some()
             && self.combine == Combine::Mean
             && (method.tau, method.alpha, method.eta, method.mu, method.feedback) == (0, 0.0, 1.0, 0.0, None)
     }

@@ -167,7 +167,7 @@ impl Manifest {
             Data::Private { .. } if !self.method.is_lockstep() => {
                 self.max_site_weight.map(|at_most| Weight::Rows { at_most })
             }
-            data => data.houses().map(|sites| sites.weight),
+            data => data.site_settings().map(|sites| sites.weight),
         };
         Features {
             recovery: self.recovery && owner.is_some(),
@@ -211,9 +211,9 @@ mod tests {
     use crate::agreed::committee::Committee;
 
     #[test]
-    fn the_crowd_warmup_lasts_for_its_share_of_the_schedule() {
+    fn the_warmup_of_the_peers_factor_lasts_for_its_share_of_the_schedule() {
         let (committee, data) =
-            (Committee::Steward { key: PeerKey::default() }, Data::Private { max_tokens_per_slot: 1 });
+            (Committee::SoleVoter { key: PeerKey::default() }, Data::Private { max_tokens_per_slot: 1 });
         let mut manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         assert_eq!(manifest.warming_up(0), None);
         (manifest.crowd_warmup, manifest.training.budget_tokens) = (Some(0.5), 800);

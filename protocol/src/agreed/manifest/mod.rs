@@ -72,7 +72,7 @@ pub use preset::Preset;
 #[doc(hidden)]
 pub use recipe::Recipe;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
-pub use schema::{Bins, Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
+pub use schema::{Bins, Column, Gaps, Kind, Label, Rows, Scale, Schema, SiteSettings, Target, Weight};
 pub use signed::SignedManifest;
 #[doc(hidden)]
 pub use timed_rounds::TimedRounds;

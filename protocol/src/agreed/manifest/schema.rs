@@ -124,7 +124,8 @@ pub enum Rows {
         samples_per_epoch: u64,
     },
     /// Each site has its own rows, which never leave it.
-    Houses(Houses),
+    #[serde(rename = "houses")]
+    Sites(SiteSettings),
     /// Like `Shared`, for one sheet of each workbook (rules 6).
     Sheet {
         /// The sheet's name.
@@ -140,7 +141,7 @@ pub enum Rows {
 /// its sites' tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Houses {
+pub struct SiteSettings {
     /// How the sites' updates are weighted.
     pub weight: Weight,
     /// Nothing is counted until this many sites contribute.
@@ -347,12 +348,12 @@ mod tests {
         };
         let preset = Manifest::preset_of_rows(Model::named("mlp:4-8-2").unwrap());
         let manifest =
-            preset.manifest(Committee::Steward { key: PeerKey([1; 32]) }, Data::Table { schema, rows });
+            preset.manifest(Committee::SoleVoter { key: PeerKey([1; 32]) }, Data::Table { schema, rows });
         Manifest { name: "patients".into(), ..manifest }
     }
 
     fn sites() -> Manifest {
-        patients(Rows::Houses(Houses { weight: Weight::Rows { at_most: 300 }, start_with: 3 }))
+        patients(Rows::Sites(SiteSettings { weight: Weight::Rows { at_most: 300 }, start_with: 3 }))
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl SignedManifest {
     }
 
     /// The session's creator, who signed the manifest.
-    pub fn founder(&self) -> PeerKey {
+    pub fn creator(&self) -> PeerKey {
         self.signed.by
     }
 }

@@ -83,16 +83,16 @@ fn edit_distance(left: &[char], right: &[char]) -> usize {
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Committee", rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum CommitteeForm {
-    Steward {
-        key: PeerKey,
-    },
+    #[serde(rename = "steward")]
+    SoleVoter { key: PeerKey },
     Named {
         keys: Vec<PeerKey>,
         #[serde(with = "QuorumForm")]
         quorum: QuorumRule,
     },
     Elected {
-        founder: PeerKey,
+        #[serde(rename = "founder")]
+        creator: PeerKey,
     },
 }
 

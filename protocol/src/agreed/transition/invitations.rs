@@ -135,7 +135,7 @@ pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bo
 /// may.
 pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerKey) -> bool {
     !charter.is_closed()
-        || charter.founding_seats().contains(member)
+        || charter.initial_seats().contains(member)
         || control.may_vote.binary_search(member).is_ok()
 }
 
@@ -210,7 +210,7 @@ mod tests {
     fn from_rules_6_on_a_delegate_revokes_only_its_own_tickets() {
         let [creator, delegate, guest] = [1, 2, 3].map(|seed| Signer::from_seed([seed; 32]));
         for rules in [TABLE_RULES, STRICT_RULES, EXTENSIBLE_RULES] {
-            let committee = Committee::Steward { key: creator.key() };
+            let committee = Committee::SoleVoter { key: creator.key() };
             let data = Data::Private { max_tokens_per_slot: 1 << 20 };
             let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
             let admission = Admission::Invitation { issuer: creator.key() };

@@ -36,7 +36,7 @@ pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<
     let masked = closing.counted.iter().filter_map(|counted| {
         let site = control.members.get(usize::from(counted.member))?.key;
         let Payload::Masked { root, sealed, .. } = &counted.payload else { return None };
-        Some(Masked { house: site, root: *root, sealed })
+        Some(Masked { site, root: *root, sealed })
     });
     masked.collect()
 }
@@ -118,7 +118,7 @@ pub(super) fn check_sealed(
         return sealed.check(site, selected);
     }
     // A voter may receive an announcement before the block with the roster. It checks again after that block.
-    if control.roster().is_some_and(|roster| roster.sites() != sealed.houses) {
+    if control.roster().is_some_and(|roster| roster.sites() != sealed.sites) {
         return Err("its masks are not for the sites of the roster");
     }
     sealed.check(site, &[])

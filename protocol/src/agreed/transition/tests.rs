@@ -14,8 +14,8 @@ use crate::agreed::block::{
 use crate::agreed::committee::QuorumRule;
 use crate::agreed::invitation::Ticket;
 use crate::agreed::manifest::{
-    Admission, Column, Data, Gaps, Houses, Kind, Label, Manifest, Rows, Scale, Schema, TABLE_RULES, Target,
-    Weight,
+    Admission, Column, Data, Gaps, Kind, Label, Manifest, Rows, Scale, Schema, SiteSettings, TABLE_RULES,
+    Target, Weight,
 };
 use crate::agreed::membership::MISSED_LIMIT;
 use crate::basics::identity::{Domain, PeerKey, Signer};
@@ -152,7 +152,7 @@ fn sites_are_weighted_by_their_rows_and_begin_together() {
         balanced: false,
     };
     let charter = |start_with| {
-        let rows = Rows::Houses(Houses { weight: Weight::Rows { at_most: 200 }, start_with });
+        let rows = Rows::Sites(SiteSettings { weight: Weight::Rows { at_most: 200 }, start_with });
         let data = Data::Table { schema: schema.clone(), rows };
         let preset = Manifest::preset_of_rows(Model::named("linear:1-1").unwrap());
         let committee = Committee::Named { keys: keys.clone(), quorum: QuorumRule::TwoThirds };
@@ -197,7 +197,7 @@ fn sites_are_weighted_by_their_rows_and_begin_together() {
 fn an_issuer_admits_the_intended_keys_and_revokes_them() {
     let [creator, ward, lab] = [1, 2, 3].map(|n| Signer::from_seed([n; 32]));
     let preset = Manifest::preset("mlp:4-4-2").unwrap();
-    let committee = Committee::Steward { key: creator.key() };
+    let committee = Committee::SoleVoter { key: creator.key() };
     let manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 << 20 });
     let admission = Admission::Invitation { issuer: creator.key() };
     let manifest = Manifest { name: "wards".into(), rules: TABLE_RULES, admission, ..manifest };

@@ -47,7 +47,7 @@ pub type Secret = [u8; 32];
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Sealed {
     /// The sites of the round, including the author, in ascending order.
-    pub houses: Vec<PeerKey>,
+    pub sites: Vec<PeerKey>,
     /// The hash of the seed shared with each site. The author's own position has that of its self mask.
     pub secrets: Vec<Hash>,
     /// For each site, its encrypted shares of all these seeds.
@@ -58,7 +58,7 @@ pub struct Sealed {
 #[derive(Clone, Copy, Debug)]
 pub struct Masked<'a> {
     /// Its author.
-    pub house: PeerKey,
+    pub site: PeerKey,
     /// The hash of its blob.
     pub root: Hash,
     /// What the author published about its masks.
@@ -84,9 +84,9 @@ pub struct Mask {
 impl Sealed {
     /// Checks that a contribution of `site` can be summed with those of the sampled sites.
     pub fn check(&self, site: &PeerKey, selected: &[PeerKey]) -> Result<(), &'static str> {
-        let sites = self.houses.len();
-        let has = |key| self.houses.binary_search(key).is_ok();
-        let ascending = self.houses.windows(2).all(|pair| pair[0] < pair[1]);
+        let sites = self.sites.len();
+        let has = |key| self.sites.binary_search(key).is_ok();
+        let ascending = self.sites.windows(2).all(|pair| pair[0] < pair[1]);
         let whole = self.secrets.len() == sites
             && self.parts.len() == sites
             && self.parts.iter().all(|shares| shares.len() == sites);
@@ -149,16 +149,16 @@ impl Keyring<'_> {
         });
         let parts = parts.collect();
         let secrets = seeds.iter().map(|seed| Hash::of(seed)).collect();
-        Some(Sealed { houses: sites.to_vec(), secrets, parts })
+        Some(Sealed { sites: sites.to_vec(), secrets, parts })
     }
 
     /// This site's shares of the masks that remain in a sum, in the order of the sum. Returns `None` if it holds none.
     pub fn reveal(&self, sum: &[Masked<'_>]) -> Option<Vec<Secret>> {
         let mut revealed = Vec::new();
         for masked in sum {
-            let reader = masked.sealed.houses.binary_search(&self.site).ok()?;
+            let reader = masked.sealed.sites.binary_search(&self.site).ok()?;
             let mut shares = masked.sealed.parts.get(reader)?.clone();
-            self.encrypt(&self.agree(&masked.house)?, masked.root, &mut shares);
+            self.encrypt(&self.agree(&masked.site)?, masked.root, &mut shares);
             revealed.extend(left_over(masked, sum).filter_map(|position| shares.get(position)));
         }
         Some(revealed)
@@ -198,12 +198,12 @@ pub(crate) fn recover(
     let positions =
         sum.iter().flat_map(|masked| left_over(masked, sum).map(move |position| (masked, position)));
     let mask = |(index, (masked, position)): (usize, (&Masked<'_>, usize))| {
-        let Masked { house: site, sealed, .. } = masked;
+        let Masked { site, sealed, .. } = masked;
         let share = |(by, shares): &(PeerKey, Vec<Secret>)| {
-            Some((u8::try_from(sealed.houses.binary_search(by).ok()? + 1).ok()?, *shares.get(index)?))
+            Some((u8::try_from(sealed.sites.binary_search(by).ok()? + 1).ok()?, *shares.get(index)?))
         };
         let shares: Vec<(u8, Secret)> = revealed.iter().filter_map(share).collect();
-        let needed = threshold.unwrap_or(majority(&sealed.houses));
+        let needed = threshold.unwrap_or(majority(&sealed.sites));
         // A site may have revealed a wrong share, so every run of consecutive shares is tried.
         let starts = if shares.len() < needed { 0 } else { shares.len() };
         let mut seeds = (0..starts).map(|start| {
@@ -212,7 +212,7 @@ pub(crate) fn recover(
         });
         let hash = sealed.secrets.get(position)?;
         let seed = seeds.find(|seed| Hash::of(seed) == *hash)?;
-        Some(Mask { seed, is_added: is_added(site, &sealed.houses[position]) })
+        Some(Mask { seed, is_added: is_added(site, &sealed.sites[position]) })
     };
     positions.enumerate().map(mask).collect()
 }
@@ -237,9 +237,9 @@ fn unmasked_sum<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], words
 
 /// The positions of the seeds whose masks remain in the sum: the self mask, and those shared with sites outside the sum.
 fn left_over(masked: &Masked<'_>, sum: &[Masked<'_>]) -> impl Iterator<Item = usize> {
-    let is_in = |site: &PeerKey| sum.iter().any(|other| other.house == *site);
-    let stays = |site: &PeerKey| *site == masked.house || !is_in(site);
-    let positions = masked.sealed.houses.iter().enumerate().filter(|(_, site)| stays(site));
+    let is_in = |site: &PeerKey| sum.iter().any(|other| other.site == *site);
+    let stays = |site: &PeerKey| *site == masked.site || !is_in(site);
+    let positions = masked.sealed.sites.iter().enumerate().filter(|(_, site)| stays(site));
     positions.map(|(position, _)| position).collect::<Vec<_>>().into_iter()
 }
 

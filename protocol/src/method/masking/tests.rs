@@ -49,7 +49,7 @@ fn error_of(counted: &[usize], revealing: &[usize], lies: Option<usize>) -> Opti
         |(at, (bytes, sealed)): (&usize, &'_ (Vec<u8>, Sealed))| (keys[*at], Hash::of(bytes), sealed.clone());
     let sum: Vec<_> = counted.iter().zip(&sent).map(one).collect();
     let sum: Vec<Masked<'_>> =
-        sum.iter().map(|(site, root, sealed)| Masked { house: *site, root: *root, sealed }).collect();
+        sum.iter().map(|(site, root, sealed)| Masked { site: *site, root: *root, sealed }).collect();
     let revealed = revealing.iter().map(|at| {
         let mut parts = ROUND.tell(&sites[*at], &sum).unwrap();
         parts.iter_mut().filter(|_| lies == Some(*at)).for_each(|part| part[0] ^= 1);
@@ -191,7 +191,7 @@ fn round_keys_give_the_plain_sum_and_bind_the_masks_to_the_roster() {
     let sent: Vec<_> = (0..4).map(|at| contribute(keyring(at), [1.0, 2.0, 4.0, -0.5][at])).collect();
     let sum = identities.iter().zip(&sent);
     let sum: Vec<Masked<'_>> =
-        sum.map(|(site, (bytes, sealed))| Masked { house: *site, root: Hash::of(bytes), sealed }).collect();
+        sum.map(|(site, (bytes, sealed))| Masked { site: *site, root: Hash::of(bytes), sealed }).collect();
     let shares: Vec<_> = (0..4).map(|at| (identities[at], keyring(at).reveal(&sum).unwrap())).collect();
     let mut mean = [0.0];
     super::mean(

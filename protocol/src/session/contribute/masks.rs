@@ -65,7 +65,7 @@ impl Masks {
             return Some(format!("site {unknown} takes part, and it is not one of the expected keys"));
         }
         // A voter has to be among the expected keys even if it does not train.
-        let voters = cx.charter.founding_seats();
+        let voters = cx.charter.initial_seats();
         let trains = |key: &&PeerKey| sites.contains(key) || !voters.contains(key);
         let needed = threshold(self.expected.iter().flatten().filter(trains).count().min(MOST));
         (sites.len() < needed)
@@ -250,12 +250,12 @@ fn is_authentic(cx: &Context, closing: &Closing) -> bool {
             )
     });
     let sum = summed(control, closing);
-    is_signed && sum.len() >= fewest(control) && sum.windows(2).all(|pair| pair[0].house < pair[1].house)
+    is_signed && sum.len() >= fewest(control) && sum.windows(2).all(|pair| pair[0].site < pair[1].site)
 }
 
 /// A hash of everything that decides which shares are revealed.
 fn name_of_sum(cx: &Context, closing: &Closing) -> Hash {
     let control = &cx.state.control;
-    let sites: Vec<PeerKey> = summed(control, closing).iter().map(|masked| masked.house).collect();
+    let sites: Vec<PeerKey> = summed(control, closing).iter().map(|masked| masked.site).collect();
     Hash::of(&wire::encode(&(sites, closing, control.roster())))
 }

@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn nothing_is_gossiped_under_a_key_that_a_removed_member_has() {
         let [creator, member] = [1, 2].map(|seed| Signer::from_seed([seed; 32]));
-        let committee = Committee::Steward { key: creator.key() };
+        let committee = Committee::SoleVoter { key: creator.key() };
         let data = Data::Private { max_tokens_per_slot: 1 << 20 };
         let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
         let admission = Admission::Invitation { issuer: creator.key() };
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn an_invited_session_keeps_its_gossip_key_after_a_removal() {
         let creator = Signer::from_seed([1; 32]);
-        let committee = Committee::Elected { founder: creator.key() };
+        let committee = Committee::Elected { creator: creator.key() };
         let file = DataFile { name: "text".into(), length: 1 << 20, root: Hash::of(b"text") };
         let data = Data::Public { files: vec![file], samples_per_epoch: 1000 };
         let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);

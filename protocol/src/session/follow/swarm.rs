@@ -312,10 +312,10 @@ impl Download {
 
 /// The blobs of a block with their lengths, if they spread through the swarm.
 fn swarmed(cx: &Context, block: &Block) -> Option<Vec<(Hash, u64)>> {
-    let is_crowd =
+    let is_large =
         cx.state.control.members.len() > FULL_MESH && cx.charter.manifest.method.averaged_codec().is_some();
     let has_result = !block.result().is_empty();
-    let needed = (has_result || is_crowd).then(|| needed_blobs(cx, block))?;
+    let needed = (has_result || is_large).then(|| needed_blobs(cx, block))?;
     (has_result || transfer_time(cx, &needed) >= WORTHWHILE).then_some(needed)
 }
 

@@ -91,7 +91,7 @@ impl Speeds {
 
     /// The number of equal members whose learning rates suit a member that trains this many batches per [`UNIT`].
     ///
-    /// The best rate falls with the root of a member's steps, so the crowd is counted in members of its own speed. That makes up for
+    /// The best rate falls with the root of a member's steps, so the peers are counted in members of its own speed. That makes up for
     /// a slow member's short updates, which the mean also gives little weight. Since that lengthens the mean, all rates are multiplied
     /// by the mean speed at which a token is trained, as a share of the typical one.
     pub(in crate::session) fn members_for(&self, own: u64) -> f32 {
@@ -167,9 +167,9 @@ mod tests {
         }
     }
 
-    /// With speeds of 1, 0.5 and 0.5, a token is trained at a mean speed of 0.75, and the crowd is 2 or 4 members.
+    /// With speeds of 1, 0.5 and 0.5, a token is trained at a mean speed of 0.75, and the peers count as 2 or 4 members.
     #[test]
-    fn a_member_counts_the_crowd_in_members_of_its_own_speed() {
+    fn a_member_counts_the_peers_in_members_of_its_own_speed() {
         assert_eq!([100, 50].map(|own| speeds(&[100, 50, 50]).members_for(own)), [1.125, 2.25]);
         assert_eq!(speeds(&[100; 3]).members_for(100), 3.0);
     }

@@ -49,8 +49,8 @@ impl OpenStep {
         let percent = (100 * 100 * (here + self.missing as u64) / here).isqrt().max(MIN_PERCENT);
         // The wait costs nothing until a member runs out of work.
         let idle = self.arrivals.iter().filter(|_| self.runs_ahead).map(|one| one.at + one.took).min();
-        let worth = (self.began + Span(pace.times(percent).0 / 100)).max(idle.unwrap_or(first));
-        Some(worth.max(first + MIN_WAIT) + self.opening)
+        let speedup = (self.began + Span(pace.times(percent).0 / 100)).max(idle.unwrap_or(first));
+        Some(speedup.max(first + MIN_WAIT) + self.opening)
     }
 
     /// Until when the missing members are waited for if the step needs them, when steps have `lately` taken this long.

@@ -59,7 +59,7 @@ fn check_snapshots(
     charter: &Charter,
     verified: &mut Verified,
 ) -> Result<(), OfflineError> {
-    let committees = read_committees(folder, charter).unwrap_or_else(|_| Committees::founding(charter));
+    let committees = read_committees(folder, charter).unwrap_or_else(|_| Committees::initial(charter));
     for height in snapshot_heights(folder)? {
         match read_listing(folder, charter.session, height) {
             Ok(listing) => {

@@ -160,7 +160,7 @@ pub(super) fn committees(
 ) -> Committees {
     read_committees(folder, charter).unwrap_or_else(|error| {
         list(problems, Problem::from_store(error, folder));
-        Committees::founding(charter)
+        Committees::initial(charter)
     })
 }
 

@@ -18,7 +18,7 @@ mod tests;
 
 pub use credit::{credit, credit_and_head, walk, weights};
 pub use follow::{Followed, follow};
-pub use parent::FoundedOn;
+pub use parent::ParentSession;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub struct Verified {
     /// Its name.
     pub name: String,
     /// The parent session, if it has one.
-    pub founded_on: Option<FoundedOn>,
+    pub parent: Option<ParentSession>,
     /// Who votes.
     pub voters: Vec<PeerKey>,
     /// The first height whose block is here.
@@ -200,7 +200,7 @@ fn verify_once(
     let mut verified = Verified {
         session: charter.session,
         name: charter.manifest.name.clone(),
-        voters: charter.founding_seats(),
+        voters: charter.initial_seats(),
         digest: charter.manifest.genesis,
         ..Verified::default()
     };

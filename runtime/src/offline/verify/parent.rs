@@ -14,7 +14,7 @@ use crate::store::SessionFolder;
 
 /// The parent state that a session was created from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundedOn {
+pub struct ParentSession {
     /// The session.
     pub session: Hash,
     /// The height of its state.
@@ -43,7 +43,7 @@ pub(super) fn check(
         verified.problem(Problem::at(&folder.manifest_path(), reason).of_height(height));
     }
     let certified = matches!(found, Some(Ok(())));
-    verified.founded_on = Some(FoundedOn { session, height, digest, certified });
+    verified.parent = Some(ParentSession { session, height, digest, certified });
     Ok(())
 }
 

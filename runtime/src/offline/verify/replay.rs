@@ -76,7 +76,7 @@ fn begin(
             }
         };
     }
-    let committees = read_committees(folder, charter).unwrap_or_else(|_| Committees::founding(charter));
+    let committees = read_committees(folder, charter).unwrap_or_else(|_| Committees::initial(charter));
     let mut heights = snapshot_heights(folder)?;
     // Others are listed among the problems already.
     heights.retain(|height| {

@@ -28,8 +28,8 @@ const FIVE_UPDATES: Terms = Terms { noise: 4.0, clip: 1.0, budget: 3.0, delta: 1
 
 fn charter(method: MethodName) -> Charter {
     let preset = Manifest::preset("mlp:64-32-10").unwrap().with_method(method);
-    let manifest =
-        preset.manifest(Committee::Steward { key: CREATOR }, Data::Private { max_tokens_per_slot: 1 << 30 });
+    let manifest = preset
+        .manifest(Committee::SoleVoter { key: CREATOR }, Data::Private { max_tokens_per_slot: 1 << 30 });
     let admission = Admission::Invitation { issuer: CREATOR };
     Charter::new(Manifest { name: "ward".into(), rules: TABLE_RULES, admission, ..manifest }).unwrap()
 }

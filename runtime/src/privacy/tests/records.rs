@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use driftless_protocol::agreed::manifest::{
-    Column, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight,
+    Column, Kind, Label, Rows, Scale, Schema, SiteSettings, Target, Weight,
 };
 use driftless_protocol::model::Model;
 
@@ -23,7 +23,8 @@ fn table_charter() -> Charter {
         columns: vec![Column { name: "x".into(), holds: Kind::Number(Scale { middle: 0.0, spread: 1.0 }) }],
         balanced: false,
     };
-    let data = Data::Table { schema, rows: Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }) };
+    let data =
+        Data::Table { schema, rows: Rows::Sites(SiteSettings { weight: Weight::Equal, start_with: 1 }) };
     let (model, manifest) = (Model::named("mlp:1-16-2").unwrap(), charter(MethodName::FedAvg).manifest);
     Charter::new(Manifest { model, data, rules: STRICT_RULES, stop_at: Some(400 * 16), ..manifest }).unwrap()
 }
@@ -176,7 +177,7 @@ fn the_count_of_clipped_records_takes_its_share_of_the_norm() {
 #[test]
 fn the_budget_lasts_although_the_sites_tokens_are_rounded_down() {
     let mut manifest = Manifest { stop_at: Some(959 * 10_000), ..table_charter().manifest };
-    let Data::Table { rows: Rows::Houses(sites), .. } = &mut manifest.data else { panic!() };
+    let Data::Table { rows: Rows::Sites(sites), .. } = &mut manifest.data else { panic!() };
     sites.start_with = 7;
     let (data, budget) =
         (tempfile::tempdir().unwrap(), Budget::new(Terms { budget: 8.0, ..FIVE_UPDATES }, Unit::Record));

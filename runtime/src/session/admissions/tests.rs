@@ -25,7 +25,7 @@ fn key(seed: u8) -> PeerKey {
 impl Ward {
     fn new() -> Ward {
         let [creator, delegate] = [1, 2].map(|seed| Signer::from_seed([seed; 32]));
-        let committee = Committee::Steward { key: creator.key() };
+        let committee = Committee::SoleVoter { key: creator.key() };
         let data = Data::Private { max_tokens_per_slot: 1 << 20 };
         let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
         let admission = Admission::Invitation { issuer: creator.key() };

@@ -60,7 +60,7 @@ impl Driver {
         if !is_elected || control.seat_of(&me).is_some() {
             return None;
         }
-        let has_role = control.may_vote.contains(&me) || self.parts.charter.founding_seats().contains(&me);
+        let has_role = control.may_vote.contains(&me) || self.parts.charter.initial_seats().contains(&me);
         if self.parts.charter.is_closed() && control.has_part(&me) && !has_role {
             return Some(
                 "its invitation lacks the role for that; ask for one from `driftless invite --role vote`"

@@ -152,7 +152,7 @@ pub enum NodeError {
         "only the session's creator can grant the invite role; this peer can invite with the roles follow, \
          contribute and vote"
     )]
-    NotFounder,
+    NotCreator,
     /// An invitation names committee keys that the manifest does not.
     #[error(
         "the voters listed in the invitation are not the session's, so the invitation is forged or damaged; \

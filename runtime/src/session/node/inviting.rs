@@ -55,7 +55,7 @@ impl Node {
         }
         self.may_revoke(session, status)?;
         if restrictions.role == Role::Invite && !is_creator {
-            return Err(NodeError::NotFounder);
+            return Err(NodeError::NotCreator);
         }
         let (grant, signer, serial) = (restrictions.grant(), &self.inner.signer, random_serial()?);
         let ticket = match size {

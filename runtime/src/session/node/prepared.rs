@@ -133,7 +133,7 @@ impl Prepared {
         let charter = Arc::new(Charter::new(manifest.manifest().clone())?);
         let store_options = StoreOptions { keep_history: options.keep_history, ..StoreOptions::default() };
         let (store, recovered) = SessionStore::open(folder.clone(), &charter, store_options)?;
-        let site = Arc::new(Site::open(&folder, &charter, manifest.founder(), &recovered)?);
+        let site = Arc::new(Site::open(&folder, &charter, manifest.creator(), &recovered)?);
         if options.contribute && !folder.has_no_data() {
             crate::privacy::SiteRules::of(&folder)?.check(&charter, site.budget())?;
         }
@@ -158,13 +158,13 @@ impl Prepared {
         let at_genesis = recovered.blocks.is_empty()
             && recovered.snapshot.as_ref().is_none_or(|snapshot| snapshot.height() == 0);
         let warms_up = charter.manifest.origin.parent().is_none();
-        let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
+        let begins = at_genesis && warms_up && charter.initial_seats().contains(&inner.signer.key());
         let needs_warm_up = !begins && recovered.checkpoint.is_none();
         let (paused, keeps_serving) = (
             folder.pause().is_some(),
             inner.lasting.keeps_serving.load(Ordering::Relaxed) || folder.stays_online(),
         );
-        let open = |index| Shards::open(index, folder.keeps_all_shards(), manifest.founder());
+        let open = |index| Shards::open(index, folder.keeps_all_shards(), manifest.creator());
         let shards = folder.shard_index(&charter)?.map(open).transpose()?;
         let seed = SessionSeed {
             charter: charter.clone(),

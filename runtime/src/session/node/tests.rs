@@ -152,7 +152,7 @@ struct Ward {
 
 async fn create_ward(folder: &Path) -> Ward {
     create(folder, |manifest, key| {
-        (manifest.rules, manifest.committee) = (TABLE_RULES, Committee::Steward { key });
+        (manifest.rules, manifest.committee) = (TABLE_RULES, Committee::SoleVoter { key });
         manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };
     })
     .await
@@ -292,9 +292,9 @@ async fn a_closed_session_answers_only_invited_peers() {
 }
 
 async fn create_invited(folder: &Path) -> Ward {
-    create(folder, |manifest, founder| {
-        (manifest.rules, manifest.committee) = (EXTENSIBLE_RULES, Committee::Elected { founder });
-        (manifest.invited_readers, manifest.owner) = (true, Some(founder));
+    create(folder, |manifest, creator| {
+        (manifest.rules, manifest.committee) = (EXTENSIBLE_RULES, Committee::Elected { creator });
+        (manifest.invited_readers, manifest.owner) = (true, Some(creator));
     })
     .await
 }

@@ -108,7 +108,7 @@ fn a_checkpoint_with_its_residual_in_the_record_is_loaded() {
     let dir = tempfile::tempdir().unwrap();
     let files = open(dir.path()).unwrap().0.engine_files();
     let (committee, data) =
-        (Committee::Elected { founder: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
+        (Committee::Elected { creator: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
     let manifest = Manifest::preset("gpt:1-1-8-8").unwrap().manifest(committee, data);
     let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
     let [mut saving, mut loading] = [(); 2].map(|()| {

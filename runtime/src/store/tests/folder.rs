@@ -118,7 +118,7 @@ fn manifest(name: &str) -> (SignedManifest, Charter) {
     let mut preset = Manifest::preset("gpt:tiny").unwrap();
     let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
     method.codec = Codec::E3M0;
-    let committee = Committee::Steward { key: creator.key() };
+    let committee = Committee::SoleVoter { key: creator.key() };
     let data = Data::Private { max_tokens_per_slot: 1 << 20 };
     let manifest = Manifest {
         name: name.into(),

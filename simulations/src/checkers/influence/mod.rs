@@ -87,8 +87,11 @@ impl Influence {
             let weights = self.closing(before, block, closing)?;
             if closing.slot.stream == 0 {
                 // A round of sites counts the mean of their tokens.
-                let sites =
-                    if self.charter.manifest.data.houses().is_some() { weights.len() as u64 } else { 1 };
+                let sites = if self.charter.manifest.data.site_settings().is_some() {
+                    weights.len() as u64
+                } else {
+                    1
+                };
                 tokens += weights.iter().map(|(_, tokens, _)| tokens / sites).sum::<u64>();
             }
             let parts = aggregations.iter().find(|aggregation| aggregation.slot == closing.slot);

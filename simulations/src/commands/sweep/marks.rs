@@ -32,9 +32,9 @@ pub(super) fn marks(plan: &Plan) -> Vec<Mark> {
         };
         Some(Mark { from: *from, until, kind })
     };
-    let commands = plan.wishes.iter().filter_map(|wish| match wish.command {
-        Command::Leave => Some(Mark { from: wish.at, until: wish.at, kind: "departure" }),
-        Command::Pause => Some(Mark { from: wish.at, until: wish.at, kind: "pause" }),
+    let commands = plan.commands.iter().filter_map(|command| match command.command {
+        Command::Leave => Some(Mark { from: command.at, until: command.at, kind: "departure" }),
+        Command::Pause => Some(Mark { from: command.at, until: command.at, kind: "pause" }),
         _ => None,
     });
     let mut marks: Vec<Mark> = faults.iter().enumerate().filter_map(mark).chain(commands).collect();

@@ -13,10 +13,10 @@ pub mod methods;
 pub mod one_byte;
 #[allow(unreachable_pub)]
 mod results;
+#[doc(hidden)]
+pub mod speedup;
 pub mod traffic;
 pub mod utilization;
-#[doc(hidden)]
-pub mod worth;
 
 use super::CommandError;
 
@@ -31,7 +31,8 @@ pub enum Table {
          peers, and an estimate within 25%. With --from, it requires 0.9 for one peer. Four peers must reach 2 with lora, \
          2.5 with lora-8b and 1.5 with full-0.6b, and 16 peers 3.5 with lora-8b."
     )]
-    Worth(worth::Arguments),
+    #[command(name = "worth")]
+    Speedup(speedup::Arguments),
     /// Bandwidth needed for a given compute utilization (Table 4 of the Streaming DiLoCo paper)
     #[command(name = "streaming-diloco-4")]
     #[command(
@@ -126,7 +127,7 @@ pub enum Table {
 /// A row is unknown, an argument is out of range, or a run failed.
 pub fn run(table: &Table, check: bool) -> Result<(), CommandError> {
     let bounds = match table {
-        Table::Worth(arguments) => return worth::run(arguments, check),
+        Table::Speedup(arguments) => return speedup::run(arguments, check),
         Table::Utilization(arguments) => utilization::compare(arguments)?,
         Table::Traffic(arguments) => traffic::compare(arguments),
         Table::Learning(arguments) => learning::compare(arguments)?,

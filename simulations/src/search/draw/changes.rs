@@ -8,13 +8,13 @@ use crate::faults::Fault;
 use crate::random::Random;
 
 pub(super) fn changes(draw: &mut Draw) {
-    let (Draw { setup, wishes, everybody }, mut random) = (&*draw, Random::new(draw.setup.seed, "changes"));
+    let (Draw { setup, commands, everybody }, mut random) = (&*draw, Random::new(draw.setup.seed, "changes"));
     // Only the owner can end a pause, so it must be able to stay to the end.
     let stays = |peer: &usize| {
         let is_lost = |(_, fault): &(Time, Fault)| matches!(fault, Fault::Restore { peer: of, .. } | Fault::Unreadable { peer: of } | Fault::Miscompute { peer: of } if of == peer);
         setup.peers[*peer].lie.is_none()
             && !setup.faults.iter().any(is_lost)
-            && wishes.iter().all(|wish| wish.peer != *peer)
+            && commands.iter().all(|give| give.peer != *peer)
     };
     let keys: Vec<_> = setup.signers().iter().map(|signer| signer.key()).collect();
     let owners: Vec<_> =

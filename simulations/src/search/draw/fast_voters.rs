@@ -1,4 +1,4 @@
-//! Generates crowds on unequal links, whose fastest candidates take the seats and change the codecs, among crashes and partitions.
+//! Generates large sessions on unequal links, whose fastest candidates take the seats and change the codecs, among crashes and partitions.
 
 use driftless_protocol::agreed::manifest::{Admission, EXTENSIBLE_RULES, FastRounds};
 use driftless_protocol::basics::time::Span;
@@ -6,7 +6,7 @@ use driftless_protocol::method::codec::{Codec, Ternary};
 use driftless_protocol::method::{Combine, EncodedMean, Method, TernLoCo};
 use driftless_protocol::session::event::Command;
 
-use super::{Draw, FAULTS, PARTITION, Wish, at, detection, methods};
+use super::{Draw, FAULTS, PARTITION, UserCommand, at, detection, methods};
 use crate::faults;
 use crate::flows::Access;
 use crate::random::Random;
@@ -48,6 +48,7 @@ pub(super) fn fast_voters(seed: u64) -> Draw {
     detection(&mut setup);
     setup.faults = faults::crashes(seed, count, random.below(8) as usize, FAULTS, Span::seconds(6));
     setup.faults.extend(faults::partitions(seed, count, random.below(2) as usize, FAULTS, PARTITION));
-    let leaving = Wish { at: at(10_000 + random.below(15_000)), peer: count - 1, command: Command::Leave };
-    Draw { setup, wishes: random.chance(400).then_some(leaving).into_iter().collect(), everybody: false }
+    let leaving =
+        UserCommand { at: at(10_000 + random.below(15_000)), peer: count - 1, command: Command::Leave };
+    Draw { setup, commands: random.chance(400).then_some(leaving).into_iter().collect(), everybody: false }
 }

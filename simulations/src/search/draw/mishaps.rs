@@ -5,7 +5,7 @@ use driftless_protocol::agreed::manifest::{Admission, EXTENSIBLE_RULES};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::Command;
 
-use super::{Draw, Wish, at, detection, methods};
+use super::{Draw, UserCommand, at, detection, methods};
 use crate::faults::Fault;
 use crate::random::Random;
 use crate::setup::{PeerSetup, Setup};
@@ -19,7 +19,7 @@ pub(super) fn mishap(seed: u64) -> Draw {
     setup.manifest.set_owner(Some(creator));
     setup.manifest.snapshot_every = [2, 16, 1_000][random.below(3) as usize];
     setup.link.latency = Span::millis(1 + random.below(60));
-    let mut draw = Draw { setup, wishes: Vec::new(), everybody: false };
+    let mut draw = Draw { setup, commands: Vec::new(), everybody: false };
     match random.chance(500) {
         true => restored_sole_voter(&mut random, &mut draw.setup),
         false => lost_quorum(&mut random, &mut draw),
@@ -52,7 +52,7 @@ fn restored_sole_voter(random: &mut Random, setup: &mut Setup) {
 }
 
 /// Two or three of four voters leave, or are gone for long or for good. The others may restart, and the owner may be new.
-fn lost_quorum(random: &mut Random, Draw { setup, wishes, .. }: &mut Draw) {
+fn lost_quorum(random: &mut Random, Draw { setup, commands, .. }: &mut Draw) {
     setup.peers.extend(vec![PeerSetup::candidate(); 3]);
     setup.peers.extend(vec![PeerSetup::contributor(); random.below(2) as usize]);
     let (owner, lost) = (random.below(2) as usize, at(20_000) + up_to(random, 5));
@@ -61,7 +61,7 @@ fn lost_quorum(random: &mut Random, Draw { setup, wishes, .. }: &mut Draw) {
     for peer in 0..setup.peers.len() {
         let (at, down) = match (gone.contains(&peer), random.below(6)) {
             (true, 0) => {
-                wishes.push(Wish { at: lost + up_to(random, 2), peer, command: Command::Leave });
+                commands.push(UserCommand { at: lost + up_to(random, 2), peer, command: Command::Leave });
                 continue;
             }
             (true, 1 | 2) => (lost + up_to(random, 2), Some(Span::seconds(40) + up_to(random, 80))),

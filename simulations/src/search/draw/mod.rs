@@ -38,20 +38,31 @@ pub struct Draw {
     /// The peers, configuration, links and faults.
     pub setup: Setup,
     /// The scheduled user commands.
-    pub wishes: Vec<Wish>,
+    pub commands: Vec<UserCommand>,
     /// Whether all peers that are up at the end must finish, or only the voters.
     pub everybody: bool,
 }
 
 /// A command that a peer's user gives at a certain time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wish {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct UserCommand {
     /// When.
     pub at: Time,
     /// The peer.
     pub peer: usize,
     /// The command.
     pub command: Command,
+}
+
+/// The fingerprints of stored runs hash this text.
+impl std::fmt::Debug for UserCommand {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Wish")
+            .field("at", &self.at)
+            .field("peer", &self.peer)
+            .field("command", &self.command)
+            .finish()
+    }
 }
 
 impl Draw {
@@ -109,10 +120,10 @@ impl Draw {
         a_byzantine_peer(&mut setup);
         a_faulty_cpu(&mut setup);
         setup.manifest.stop_at = Some(8 * 6 * setup.peers.len() as u64 * 12);
-        let mut wishes = wishes(&mut random, &setup);
-        elections(&mut setup, &mut wishes);
+        let mut commands = commands(&mut random, &setup);
+        elections(&mut setup, &mut commands);
         surroundings(&mut setup);
-        Draw { setup, wishes, everybody: false }
+        Draw { setup, commands, everybody: false }
     }
 
     /// When the last fault has happened.
@@ -341,7 +352,7 @@ fn a_faulty_cpu(setup: &mut Setup) {
 }
 
 /// The committee may be elected, with a creator, candidates, and faults once there are voters.
-fn elections(setup: &mut Setup, wishes: &mut Vec<Wish>) {
+fn elections(setup: &mut Setup, commands: &mut Vec<UserCommand>) {
     let mut random = Random::new(setup.seed, "elections");
     if !random.chance(80) {
         return;
@@ -364,10 +375,14 @@ fn elections(setup: &mut Setup, wishes: &mut Vec<Wish>) {
     setup.faults.extend(faults::partitions(setup.seed, count, parts, FAULTS, PARTITION));
     setup.faults.push((FAULTS, Fault::Loss(0)));
     setup.faults = setup.faults.drain(..).map(|(at, fault)| (at + GROWTH, fault)).collect();
-    wishes.clear();
+    commands.clear();
     if random.chance(300) {
         let at = FAULTS + Span::seconds(random.below(20));
-        wishes.push(Wish { at, peer: 1 + random.below(count as u64 - 1) as usize, command: Command::Leave });
+        commands.push(UserCommand {
+            at,
+            peer: 1 + random.below(count as u64 - 1) as usize,
+            command: Command::Leave,
+        });
     }
 }
 
@@ -381,19 +396,19 @@ fn may_vote(peer: &PeerSetup) -> bool {
     peer.seat || peer.options.stand == Some(true)
 }
 
-fn wishes(random: &mut Random, setup: &Setup) -> Vec<Wish> {
-    let mut wishes = Vec::new();
-    let mut wish = |at, peer, command| wishes.push(Wish { at, peer, command });
+fn commands(random: &mut Random, setup: &Setup) -> Vec<UserCommand> {
+    let mut commands = Vec::new();
+    let mut give = |at, peer, command| commands.push(UserCommand { at, peer, command });
     let last = setup.peers.len() - 1;
     if random.chance(400) {
         let peer = random.below(last as u64 + 1) as usize;
         let from = at(random.below(8_000));
-        wish(from, peer, Command::Pause);
-        wish(from + Span::seconds(3), peer, Command::Resume);
+        give(from, peer, Command::Pause);
+        give(from + Span::seconds(3), peer, Command::Resume);
     }
     if !may_vote(&setup.peers[last]) && random.chance(400) {
         let command = if random.chance(500) { Command::Leave } else { Command::Finish };
-        wish(at(random.below(15_000)), last, command);
+        give(at(random.below(15_000)), last, command);
     }
-    wishes
+    commands
 }

@@ -6,7 +6,7 @@ use driftless_protocol::method::Overrun;
 use driftless_protocol::session::event::Command;
 
 use super::methods::{gradients, method, training_on};
-use super::{Draw, Wish};
+use super::{Draw, UserCommand};
 use crate::faults::Fault;
 use crate::flows::Access;
 use crate::network::Link;
@@ -30,16 +30,16 @@ pub(super) fn straggler(seed: u64) -> Option<Draw> {
     let mut random = Random::new(seed, "stragglers");
     let mut setup = healthy(&mut random, seed);
     let (peer, from) = (setup.peers.len() - 1, Time(random.below(Span::seconds(10).0)));
-    let mut wishes = Vec::new();
+    let mut commands = Vec::new();
     match random.below(4) {
-        0 => wishes.push(Wish { at: from, peer, command: Command::Pause }),
+        0 => commands.push(UserCommand { at: from, peer, command: Command::Pause }),
         1 => {
             setup.faults = vec![(from, Fault::Full { peer, lasting: BLOCKED }), (from + BLOCKED, Fault::Heal)]
         }
         2 => setup.peers[peer].access = NO_BLOBS,
         _ => setup.peers[peer].access.up = Some((setup.manifest.slowest_link / 20).max(1)),
     }
-    Some(Draw { setup, wishes, everybody: false })
+    Some(Draw { setup, commands, everybody: false })
 }
 
 /// Two to six peers on links of the admitted bandwidth. The voters can decide without the last one.

@@ -147,7 +147,7 @@ fn invitation(
     let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     // Not all addresses may fit. Each peer lists those after it, so that one of any two knows the other.
     let turn = signers.iter().zip(addresses).enumerate().cycle().skip(peer + 1);
-    let others = turn.take(signers.len() - 1).filter(|(index, _)| *index < charter.founding_seats().len());
+    let others = turn.take(signers.len() - 1).filter(|(index, _)| *index < charter.initial_seats().len());
     let multiaddress = |(_, (signer, address)): (usize, (&Signer, &SocketAddr))| {
         let id = peer_of(&signer.key()).ok_or_else(|| Failure::setup("a key is not a valid peer id"))?;
         let (ip, port) = (address.ip(), address.port());
@@ -155,7 +155,7 @@ fn invitation(
     };
     let addresses = others.map(multiaddress).collect::<Result<_, Failure>>()?;
     let ticket = Some(Ticket::issue(creator, session, 0));
-    let seats = charter.founding_seats();
+    let seats = charter.initial_seats();
     let invitation = Invitation { session, height: 0, block: session, seats, addresses, ticket };
     invitation.shortened().to_text().map_err(Failure::setup)
 }

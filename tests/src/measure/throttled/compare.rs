@@ -3,7 +3,7 @@
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::planner::{ByRole, Circumstances, Link, Peers, Plan, Role, plan};
+use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, Role, plan};
 use driftless_protocol::session::WRITES_PER_DAY;
 use driftless_tests::hosts::Traffic;
 
@@ -44,7 +44,7 @@ impl Compared {
         let range = (shares().fold(f64::INFINITY, f64::min), shares().fold(0.0, f64::max));
         let around = Circumstances {
             peers: Peers::all_voting(peers.len() as u32),
-            lines: ByRole::new(|_| Link { up: rate, down: rate }),
+            lines: ByRole::new(|_| Line { up: rate, down: rate }),
             latency: LATENCY,
             steps_per_second: measured.steps_per_second,
             threads: 1,

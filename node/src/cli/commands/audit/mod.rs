@@ -84,7 +84,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     let key = home.identity_or_new()?.key();
     let ledger = Ledger::open(&folder).map_err(no_privacy)?;
     let record = Record::read(&folder, &charter, key, ledger.as_ref())?;
-    let is_creator = folder.manifest()?.founder() == key;
+    let is_creator = folder.manifest()?.creator() == key;
     let schema = charter.manifest.data.schema().filter(|_| is_creator);
     let name = &charter.manifest.name;
     let whose = match charter.manifest.data.is_private() {

@@ -1,4 +1,4 @@
-//! What `new` says about a session's end, its voters and its worth.
+//! What `new` says about a session's end, its voters and its speedup.
 
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -11,9 +11,9 @@ use crate::terminal::output::Output;
 use driftless_runtime::session::wait::dependence;
 use driftless_runtime::store::Folder;
 
-/// Prints the end and the worth of a session of the data `folder`, and stores the details.
+/// Prints the end and the speedup of a session of the data `folder`, and stores the details.
 pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, output: Output) {
-    let (Outlook { worth, mut details }, own) = (outlook, folder.session(manifest.id()));
+    let (Outlook { speedup, mut details }, own) = (outlook, folder.session(manifest.id()));
     if let Some(end) = manifest.stop_at.filter(|_| own.stays_online()) {
         details.push(format!(
             "note: the session ends with its learning rate schedule, after {end} tokens, and this peer then stays online. \
@@ -22,8 +22,8 @@ pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, outp
     }
     // A creator that asks for a sole voter knows that the session depends on it.
     let needs_all =
-        manifest.committee.needs_every_seat() && !matches!(manifest.committee, Committee::Steward { .. });
-    let voters = manifest.committee.founding_seats().len();
+        manifest.committee.needs_every_seat() && !matches!(manifest.committee, Committee::SoleVoter { .. });
+    let voters = manifest.committee.initial_seats().len();
     details.extend(needs_all.then(|| format!("note: {}", dependence(manifest, voters, true))));
     outlook::keep_details(&own, &details, output);
 
@@ -44,8 +44,8 @@ pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, outp
     output.note(&format!("note: training {end}{pause}"));
     if !outlook::shows_details(output) {
         let command = format!("`driftless plan {}{}`", selector(folder, manifest), dir_flag());
-        output.note(&match worth {
-            Some(worth) => format!("plan: {worth}; see {command}"),
+        output.note(&match speedup {
+            Some(speedup) => format!("plan: {speedup}; see {command}"),
             None => format!("plan: {command} shows the estimated costs"),
         });
     }

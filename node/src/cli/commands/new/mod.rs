@@ -169,8 +169,7 @@ async fn start(
     let created = |invitation: String| {
         // People paste the printed command, and programs read the invitation alone.
         let invitation = if output.is_json() { invitation } else { invitation + &flags };
-        let report =
-            Report::Founded { name: manifest.name.clone(), invitation, founded_on: parent_of(manifest) };
+        let report = Report::Created { name: manifest.name.clone(), invitation, parent: parent_of(manifest) };
         Line { session: Some(short(session)), ..Line::new(report) }
     };
     let mut foreground = match host {

@@ -317,7 +317,7 @@ impl Options {
             request.overrides = method.overrides(request.overrides)?;
         }
         self.check_scopes(&request, output)?;
-        match method.filter(|method| method.is_for_silos() && !self.table.private) {
+        match method.filter(|method| method.is_for_sites() && !self.table.private) {
             None => Ok(request),
             Some(method) => Err(CommandError::Usage(format!(
                 "--method {method} is for federated sessions, in which each site has its own data; add --private"

@@ -166,8 +166,8 @@ impl TableFlags {
             "--numeric" => all_are(&self.numeric, |kind| matches!(kind, Kind::Number(_) | Kind::Binned(_))),
             "--group" => all_are(self.group.as_slice(), |kind| *kind == Kind::Group),
             "--sheet" => is_same_name(self.sheet.as_ref()?, data.sheet()?),
-            "--equal-weights" => data.houses()?.weight == Weight::Equal,
-            "--min-sites" => data.houses()?.start_with == self.start_with?,
+            "--equal-weights" => data.site_settings()?.weight == Weight::Equal,
+            "--min-sites" => data.site_settings()?.start_with == self.start_with?,
             _ => return None,
         })
     }

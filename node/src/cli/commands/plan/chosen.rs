@@ -19,7 +19,7 @@ pub(super) fn print_default(
     limits: Limits,
     output: Output,
 ) -> Option<Value> {
-    let Settings { manifest, method, around, worth, .. } = chosen;
+    let Settings { manifest, method, around, speedup, .. } = chosen;
     let plan = plan(manifest, around);
     let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
     if misfits(manifest, around, limits, &plan).iter().any(is_of_limits) {
@@ -38,16 +38,16 @@ pub(super) fn print_default(
         duration(Duration::from_secs(plan.pace.seconds.ceil() as u64)),
         bytes(sent as u64),
         bytes(received as u64),
-        forecast::worth(chosen, request, useful_peers).map_or(String::new(), |text| format!(" {text}.")),
+        forecast::speedup(chosen, request, useful_peers).map_or(String::new(), |text| format!(" {text}.")),
     ));
     let job = WholeJob::of(chosen, request);
     Some(json!({
         "method": method.as_str(), "batch": manifest.training.batch, "period": manifest.method.period(),
         "fragments": manifest.method.fragments(), "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(),
         "counted_share": share, "seconds": plan.pace.seconds, "sent": sent, "received": received,
-        "rounds": worth.map_or(plan.slots / plan.blobs.len() as f64, |worth| worth.rounds),
-        "worth": worth.map(|worth| worth.machines), "extrapolated": worth.map(|worth| worth.is_extrapolated), "useful_peers": useful_peers,
-        "voters": around.peers.voters, "contributors": plan.drawn, "worth_with_fast_voters": forecast::worth_with_fast_voters(chosen),
+        "rounds": speedup.map_or(plan.slots / plan.blobs.len() as f64, |speedup| speedup.rounds),
+        "worth": speedup.map(|speedup| speedup.machines), "extrapolated": speedup.map(|speedup| speedup.is_extrapolated), "useful_peers": useful_peers,
+        "voters": around.peers.voters, "contributors": plan.drawn, "worth_with_fast_voters": forecast::speedup_with_fast_voters(chosen),
         "download_seconds": job.as_ref().map(|job| job.download_seconds), "worth_with_download": job.as_ref().map(WholeJob::speedup),
         "job_seconds": job.as_ref().map(|job| job.seconds), "job_seconds_alone": job.as_ref().map(|job| job.seconds_alone),
     }))

@@ -26,7 +26,7 @@ pub(crate) struct Facts {
     /// Whether the model is tabular, so that a token is a row.
     pub rows: bool,
     /// Each peer has data of its own.
-    pub silos: bool,
+    pub sites: bool,
 }
 
 /// A counter that keeps its total across process restarts.

@@ -9,7 +9,7 @@ use crate::terminal::report::{ClosedSlot, Line, Report};
 use driftless_network::disk_use::DiskUse;
 
 pub(crate) fn facts(peers: usize) -> Facts {
-    Facts { peers, tokens_per_step: 768, parameters: 834_304, stop_at: 1_000_000, rows: false, silos: false }
+    Facts { peers, tokens_per_step: 768, parameters: 834_304, stop_at: 1_000_000, rows: false, sites: false }
 }
 
 pub(crate) fn block(height: u64, digest: &[u8], sent: u64) -> Line {

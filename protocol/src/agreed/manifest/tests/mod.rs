@@ -59,7 +59,7 @@ fn other() -> Manifest {
             max_overrun: Overrun::Steps(7),
         }),
         pacing: Pacing::Proportional { slot_time: Span::millis(1500), minimum: 5, maximum: 50 },
-        committee: Committee::Steward { key: creator().key() },
+        committee: Committee::SoleVoter { key: creator().key() },
         admission: Admission::Invitation { issuer: creator().key() },
         data: Data::Private { max_tokens_per_slot: 1 << 40 },
         stop_at: None,
@@ -191,7 +191,7 @@ fn a_signed_manifest_round_trips_and_belongs_to_its_session() {
         let sealed = SignedManifest::seal(manifest.clone(), &creator()).unwrap();
         let opened = SignedManifest::from_bytes(&sealed.to_bytes()).unwrap();
         assert_eq!(
-            (opened.manifest(), opened.id(), opened.founder()),
+            (opened.manifest(), opened.id(), opened.creator()),
             (&manifest, manifest.id(), creator().key())
         );
         assert_eq!(SignedManifest::open(&sealed.to_bytes(), manifest.id()), Ok(opened));
@@ -370,7 +370,7 @@ fn every_method_has_a_preset_that_is_written_and_read_as_it_is() {
         let mut manifest = Manifest { model, method, training, combine: Combine::Mean, ..sample() };
         manifest.rules = manifest.needed_rules();
         if name.is_federated() {
-            manifest.committee = Committee::Steward { key: creator().key() };
+            manifest.committee = Committee::SoleVoter { key: creator().key() };
             manifest.data = Data::Private { max_tokens_per_slot: 1 << 30 };
         }
         let text = manifest.to_toml().unwrap();
@@ -382,7 +382,7 @@ fn every_method_has_a_preset_that_is_written_and_read_as_it_is() {
         m.method = Method::SparseLoCo(SparseLoCo { beta: f32::NAN, ..numbers.clone() });
     });
     refused("combine", |m| m.combine = Combine::TrimmedMean { trim: 0.5 });
-    refused("combine", |m| m.committee = Committee::Steward { key: creator().key() });
+    refused("combine", |m| m.committee = Committee::SoleVoter { key: creator().key() });
     refused("combine", |m| m.method = sparse.clone());
     let ef21 = Manifest::preset("gpt:tiny").unwrap().with_method(MethodName::Ef21).method;
     refused("combine", |m| m.method = ef21.clone());

@@ -26,7 +26,8 @@ fn table(rules: u32) -> Manifest {
         columns: vec![Column { name: "x".into(), holds: Kind::Number(scale) }],
         balanced: false,
     };
-    let data = Data::Table { schema, rows: Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }) };
+    let data =
+        Data::Table { schema, rows: Rows::Sites(SiteSettings { weight: Weight::Equal, start_with: 1 }) };
     let preset = Manifest::preset_of_rows(Model::named("linear:1-1").unwrap());
     Manifest { name: "table".into(), rules, ..preset.manifest(other().committee, data) }
 }

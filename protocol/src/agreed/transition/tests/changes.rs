@@ -28,10 +28,8 @@ impl Steered {
         let signers = [1, 2, 3, 4].map(|n| Signer::from_seed([n; 32]));
         let (creator, mut preset) = (signers[CREATOR].key(), Manifest::preset("gpt:tiny").unwrap());
         preset.model = Model::Gpt(GptShape { layers: 4, heads: 1, width: 4, context: 4, vocabulary: 256 });
-        let manifest = preset.manifest(
-            Committee::Elected { founder: creator },
-            Data::Private { max_tokens_per_slot: 1 << 20 },
-        );
+        let manifest =
+            preset.manifest(Committee::Elected { creator }, Data::Private { max_tokens_per_slot: 1 << 20 });
         let admission = Admission::Invitation { issuer: creator };
         let mut manifest =
             Manifest { name: "steered".into(), rules: EXTENSIBLE_RULES, admission, ..manifest };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::agreed::manifest::{
-    Column, Houses, Kind, Label, Rows, STRICT_RULES, Scale, Schema, Target, Weight,
+    Column, Kind, Label, Rows, STRICT_RULES, Scale, Schema, SiteSettings, Target, Weight,
 };
 use crate::agreed::membership::{Declaration, Noise};
 
@@ -28,9 +28,9 @@ impl Sites {
             balanced: false,
         };
         let data =
-            Data::Table { schema, rows: Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }) };
+            Data::Table { schema, rows: Rows::Sites(SiteSettings { weight: Weight::Equal, start_with: 1 }) };
         let preset = Manifest::preset_of_rows(Model::named("mlp:1-2-2").unwrap());
-        let manifest = preset.manifest(Committee::Steward { key: signers[0].key() }, data);
+        let manifest = preset.manifest(Committee::SoleVoter { key: signers[0].key() }, data);
         let charter = Charter::new(Manifest { name: "sites".into(), rules, stop_at, ..manifest }).unwrap();
         let mut sites = Sites { state: charter.genesis_state(), charter, signers };
         sites.apply([sites.join(1), sites.join(2)]).unwrap();

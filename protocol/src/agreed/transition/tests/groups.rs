@@ -19,7 +19,7 @@ impl Fixture {
         let creator = signers[0].key();
         let model = Model::External(ExternalShape { parameters: 4, creator_group_size: 1 });
         let data = Data::Indexed { samples_per_epoch: 1 << 20, start_with: 1 };
-        let manifest = Manifest::preset_of_rows(model).manifest(Committee::Steward { key: creator }, data);
+        let manifest = Manifest::preset_of_rows(model).manifest(Committee::SoleVoter { key: creator }, data);
         let admission = Admission::Invitation { issuer: creator };
         let charter = Charter::new(Manifest { name: "groups".into(), admission, ..manifest }).unwrap();
         let mut fixture = Fixture { state: charter.genesis_state(), charter, signers };

@@ -71,7 +71,7 @@ impl Shared {
 
     /// The next inner steps, up to local step `limit` or the next contribution; `None` if the leases are used up.
     pub(super) fn train(&mut self, limit: u64, state: &State) -> Option<Work> {
-        let factor = self.certified.rate_factor * self.crowd_factor();
+        let factor = self.certified.rate_factor * self.peers_factor();
         if std::mem::replace(&mut self.engine.rate_factor, factor) != factor {
             return Some(Work::ScaleRates(factor));
         }
@@ -99,7 +99,7 @@ impl Shared {
     }
 
     /// The factor by which the learning rates follow the members and their speeds.
-    fn crowd_factor(&self) -> f32 {
+    fn peers_factor(&self) -> f32 {
         let features = &self.charter.features;
         let all = self.contributors as f32;
         let [members, effective] = match features.growing_leases {

@@ -39,11 +39,11 @@ fn who_certified_a_snapshot_sat_before_its_block() {
 #[test]
 fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
     let (committee, data) =
-        (Committee::Elected { founder: PeerKey([1; 32]) }, Data::Private { max_tokens_per_slot: 1 });
+        (Committee::Elected { creator: PeerKey([1; 32]) }, Data::Private { max_tokens_per_slot: 1 });
     let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
     let charter = Charter::new(Manifest { name: "seats".into(), ..manifest }).unwrap();
     let mut made_up = vec![block(1, Some(&[2])), block(2, None)];
-    Sitting::founding(&charter).keep_leading(&charter, &mut made_up);
+    Sitting::initial(&charter).keep_leading(&charter, &mut made_up);
     assert_eq!(made_up, []);
 }
 
@@ -51,7 +51,7 @@ fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
 fn a_certified_snapshot_with_an_unknown_extension_names_the_version_that_it_needs() {
     let voter = Signer::from_seed([1; 32]);
     let (committee, data) =
-        (Committee::Steward { key: voter.key() }, Data::Private { max_tokens_per_slot: 1 });
+        (Committee::SoleVoter { key: voter.key() }, Data::Private { max_tokens_per_slot: 1 });
     let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
     let charter = Charter::new(Manifest { name: "later".into(), rules: 7, ..manifest }).unwrap();
     let mut control = charter.genesis_control().to_bytes();
@@ -64,7 +64,7 @@ fn a_certified_snapshot_with_an_unknown_extension_names_the_version_that_it_need
     let signed = voter.seal(Domain::Vote, Scope { session: charter.session, generation: 0 }, vote);
     certified.certificate.precommits.push((0, signed.signature));
     let mut offer = SnapshotOffer { control, ..offer(certified, Vec::new()) };
-    let check = |offer: &SnapshotOffer| check_offer(&charter, &mut Sitting::founding(&charter), 0, offer);
+    let check = |offer: &SnapshotOffer| check_offer(&charter, &mut Sitting::initial(&charter), 0, offer);
     let error = check(&offer).unwrap_err().to_string();
     assert!(error.starts_with("it needs Driftless 7.1.2 or later"), "{error}");
     offer.control[0] ^= 1;

@@ -69,7 +69,7 @@ fn charter(method: Method) -> Charter {
     let mut preset = Manifest::preset("gpt:tiny").unwrap();
     preset.model = Model::Gpt(GptShape { layers: 1, heads: 1, width: 4, context: 4, vocabulary: 256 });
     preset.method = method;
-    let committee = Committee::Steward { key: PeerKey::default() };
+    let committee = Committee::SoleVoter { key: PeerKey::default() };
     let manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 << 20 });
     Charter::new(Manifest { name: "worker".into(), ..manifest }).unwrap()
 }

@@ -204,7 +204,7 @@ impl<'a> Downloader<'a> {
                 ((self.files.arrived, self.files.missing.len()), Instant::now() + PAUSE);
             let peers = node.manifest_holders(invitation, self.download.peer).await;
             self.holders.send_replace(peers.iter().copied().collect());
-            let creator = self.charter.founding_seats().into_iter().find(|seat| peers.contains(seat));
+            let creator = self.charter.initial_seats().into_iter().find(|seat| peers.contains(seat));
             self.reports.own.send_modify(|(tracker, _)| *tracker = creator.unwrap_or(self.download.peer));
             let failure = match node.sources(session, &peers, &node.data_addresses(&self.plane)()).await {
                 Ok(sources) => {

@@ -159,7 +159,7 @@ impl Node {
             let charter = Charter::new(manifest.manifest().clone())?;
             let mut seats = invitation.seats.clone();
             seats.sort_unstable();
-            let mut first_voters = charter.founding_seats();
+            let mut first_voters = charter.initial_seats();
             first_voters.sort_unstable();
             // Voters elected since then are checked against the chain.
             let grows =

@@ -46,12 +46,12 @@ impl Scene {
     pub fn new(charter: &Charter, me: PeerKey, caps: Caps) -> Scene {
         let manifest = &charter.manifest;
         let (creator, resetter) = match &manifest.committee {
-            Committee::Elected { founder: creator } => (Some(*creator), Some(*creator)),
-            Committee::Steward { key } => (Some(*key), None),
+            Committee::Elected { creator } => (Some(*creator), Some(*creator)),
+            Committee::SoleVoter { key } => (Some(*key), None),
             Committee::Named { .. } => (charter.token_issuer(), None),
         };
         // An initial voter delays no other peer, or was already warned by the plan.
-        let is_first_voter = charter.founding_seats().contains(&me);
+        let is_first_voter = charter.initial_seats().contains(&me);
         let slow = SlowLine::of(manifest, caps).filter(|_| !is_first_voter);
         Scene {
             name: manifest.name.clone(),
@@ -66,7 +66,7 @@ impl Scene {
 
     /// Before joining: why this peer will only follow although it wants to train, and the remedy.
     pub fn only_follows(&self, charter: &Charter, has_ticket: bool) -> Option<(String, String)> {
-        let is_first_voter = charter.founding_seats().contains(&self.me);
+        let is_first_voter = charter.initial_seats().contains(&self.me);
         let issuer =
             charter.token_issuer().filter(|issuer| !has_ticket && !is_first_voter && *issuer != self.me);
         let slow = self.slow.as_ref().map(|slow| (slow.to_string(), slow.remedy()));

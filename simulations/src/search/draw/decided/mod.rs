@@ -2,12 +2,12 @@
 
 mod request;
 
-use driftless_presets::crowd::muon_tokens;
+use driftless_presets::planning::muon_tokens;
 use driftless_protocol::basics::time::{Span, Time};
 
 use super::{
-    Draw, a_byzantine_peer, a_faulty_cpu, changes, links, peers, random_faults, slow_links, surroundings,
-    wishes,
+    Draw, a_byzantine_peer, a_faulty_cpu, changes, commands, links, peers, random_faults, slow_links,
+    surroundings,
 };
 use crate::faults::Fault;
 use crate::random::Random;
@@ -33,7 +33,7 @@ pub(super) fn decided(seed: u64) -> Draw {
     surroundings(&mut setup);
     setup.manifest = request.manifest(&mut random, &Setup { elected, ..setup.clone() });
     time_steps(&mut setup, request.usual_batch());
-    let mut draw = Draw { wishes: wishes(&mut random, &setup), setup, everybody: false };
+    let mut draw = Draw { commands: commands(&mut random, &setup), setup, everybody: false };
     changes::changes(&mut draw);
     if random.chance(300) {
         wait_for_members(&mut draw);
@@ -53,12 +53,12 @@ fn time_steps(setup: &mut Setup, usual: u32) {
 }
 
 /// Makes training wait for all members that are sure to join and to stay, as `--min-members` does.
-fn wait_for_members(Draw { setup, wishes, .. }: &mut Draw) {
+fn wait_for_members(Draw { setup, commands, .. }: &mut Draw) {
     let stays = |(index, peer): &(usize, &PeerSetup)| {
         let halts = |(_, fault): &(Time, Fault)| matches!(fault, Fault::Unreadable { peer } | Fault::Miscompute { peer } if peer == index);
         peer.options.contribute
             && !setup.faults.iter().any(halts)
-            && wishes.iter().all(|wish| wish.peer != *index)
+            && commands.iter().all(|give| give.peer != *index)
     };
     setup.manifest.min_members = setup.peers.iter().enumerate().filter(stays).count() as u16;
 }

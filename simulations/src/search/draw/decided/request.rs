@@ -7,7 +7,7 @@ use driftless_presets::settings::{ExpectedPeers, Requested, Start, decide};
 use driftless_presets::{external, sites, tuning};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DataFile, DeadlineBounds, Houses, Manifest, Preset, Weight,
+    Admission, Data, DataFile, DeadlineBounds, Manifest, Preset, SiteSettings, Weight,
 };
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
@@ -51,11 +51,11 @@ impl Request {
         let is_allowed = |name: &MethodName| match name {
             MethodName::Spsa | MethodName::Fzoo => start == Start::Pretrained,
             MethodName::MuLoCo | MethodName::Ef21 => start != Start::Script,
-            _ => is_private || !name.is_for_silos(),
+            _ => is_private || !name.is_for_sites(),
         };
         let is_federated = is_private && random.chance(300);
         let names = MethodName::ALL.into_iter().filter(is_allowed);
-        let names: Vec<_> = names.filter(|name| name.is_for_silos() == is_federated).collect();
+        let names: Vec<_> = names.filter(|name| name.is_for_sites() == is_federated).collect();
         let method =
             (is_federated || random.chance(300)).then(|| names[random.below(names.len() as u64) as usize]);
         let period = random.chance(150).then(|| 5 + random.below(12) as u32);
@@ -90,7 +90,7 @@ impl Request {
         });
         // A simulated site has one row more than its key's first byte. A much smaller creator would make the run too long.
         if self.is_private && u64::from(setup.signers()[0].key().0[0]) >= MEAN_ROWS * 3 / 4 {
-            let is_summed = manifest.data.houses().is_none() && !manifest.method.is_asynchronous();
+            let is_summed = manifest.data.site_settings().is_none() && !manifest.method.is_asynchronous();
             let sites = if is_summed { contributors(setup) } else { 1 };
             (manifest.pooled_epochs, manifest.epoch_samples) = (true, Some(MEAN_ROWS * u64::from(sites)));
         }
@@ -117,14 +117,16 @@ impl Request {
     fn draft(&self, requested: &Requested, setup: &Setup) -> Manifest {
         let Manifest { name, seed, committee, data, .. } = setup.sealed_manifest();
         let data = match (self.start == Start::Script, self.is_private) {
-            (true, true) => Data::Sites(Houses { weight: Weight::Rows { at_most: u32::MAX }, start_with: 1 }),
+            (true, true) => {
+                Data::Sites(SiteSettings { weight: Weight::Rows { at_most: u32::MAX }, start_with: 1 })
+            }
             (true, false) => Data::Indexed { samples_per_epoch: 10_000, start_with: 1 },
             (false, true) => Data::Private { max_tokens_per_slot: MOST_TOKENS },
             (false, false) => data,
         };
         // Federated rounds count the mean of the sites' tokens.
         let counted =
-            if data.houses().is_some() || self.needs_sole_voter() { 1 } else { contributors(setup) };
+            if data.site_settings().is_some() || self.needs_sole_voter() { 1 } else { contributors(setup) };
         let tokens = STEPS * self.step_tokens() * u64::from(counted);
         let preset = self.hyperparameters(requested, tokens);
         let issuer = setup.signers()[0].key();
@@ -158,7 +160,7 @@ impl Request {
         };
         let (mut preset, peers) = (preset.expect("the method suits the model"), requested.peers.count());
         if self.start == Start::Script && self.overrides.method.is_none() && !self.is_private {
-            preset.method = external::for_crowd(&preset.method, peers);
+            preset.method = external::for_peers(&preset.method, peers);
         }
         preset
     }

@@ -205,7 +205,9 @@ impl<'a> Generator<'a> {
         let batch = u64::from(self.charter.manifest.training.batch);
         let samples = match &member {
             _ if self.one_in(30) => Positions::range(self.about(u64::MAX - 1), self.about(1) as u32),
-            _ if self.charter.manifest.data.houses().is_some() => Positions::range(0, self.about(100) as u32),
+            _ if self.charter.manifest.data.site_settings().is_some() => {
+                Positions::range(0, self.about(100) as u32)
+            }
             Some(member) if slot.stream == 0 => member.positions().first(batch).joined(),
             _ => Positions::default(),
         };

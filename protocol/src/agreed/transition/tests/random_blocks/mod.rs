@@ -12,8 +12,8 @@ use crate::agreed::block::{Block, Certificate, CertifiedBlock, Item};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::{Committee, QuorumRule};
 use crate::agreed::manifest::{
-    Admission, Column, Data, DataFile, EXTENSIBLE_RULES, Gaps, Houses, Kind, Label, Manifest, Pacing, Rows,
-    STRICT_RULES, Scale, Schema, TABLE_RULES, Target, Weight,
+    Admission, Column, Data, DataFile, EXTENSIBLE_RULES, Gaps, Kind, Label, Manifest, Pacing, Rows,
+    STRICT_RULES, Scale, Schema, SiteSettings, TABLE_RULES, Target, Weight,
 };
 use crate::agreed::membership::ControlPage;
 use crate::agreed::transition::{CandidateJob, Computed, Parent, compose, follow, item_order, name_result};
@@ -43,12 +43,12 @@ fn manifest(name: MethodName, seed: u8, signers: &[Signer]) -> Manifest {
     let creator = signers[0].key();
     let is_federated = name == MethodName::FedCompass;
     let committee = match seed % 3 {
-        1 if !is_federated => Committee::Elected { founder: creator },
+        1 if !is_federated => Committee::Elected { creator },
         2 if !is_federated => Committee::Named {
             keys: signers[..4].iter().map(Signer::key).collect(),
             quorum: QuorumRule::TwoThirds,
         },
-        _ => Committee::Steward { key: creator },
+        _ => Committee::SoleVoter { key: creator },
     };
     let files = vec![DataFile { name: "text".into(), root: Hash::default(), length: 1 }];
     let data = match is_federated || seed.is_multiple_of(2) {
@@ -165,7 +165,7 @@ fn no_well_signed_block_panics_with_tables_or_any_way_of_combining() {
         columns: vec![Column { name: "x".into(), holds: Kind::Number(scale) }],
         balanced: false,
     };
-    let rows = Rows::Houses(Houses { weight: Weight::Rows { at_most: u32::MAX }, start_with: 2 });
+    let rows = Rows::Sites(SiteSettings { weight: Weight::Rows { at_most: u32::MAX }, start_with: 2 });
     let table = |name| Manifest {
         model: Model::named("linear:1-1").unwrap(),
         data: Data::Table { schema: schema.clone(), rows: rows.clone() },

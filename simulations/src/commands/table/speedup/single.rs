@@ -1,9 +1,9 @@
 //! The loss that one tuned machine reaches with a number of tokens.
 //!
-//! It is measured at the crowd's tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
+//! It is measured at the peers' tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
 //! size, both learning rates, the cooldown and Muon's momentum are tuned by coordinate descent with the first seed. They are offsets from formulas of
 //! the run's length, so a run that is too long to be tuned can keep those of a shorter one. At a real speed a point
-//! stands for the time of its tokens, in which a larger batch trains more of them. Fine-tuning keeps the crowd's batch size, and
+//! stands for the time of its tokens, in which a larger batch trains more of them. Fine-tuning keeps the peers' batch size, and
 //! tunes AdamW's learning rate and momentum, and the cooldown.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::commands::CommandError;
 use crate::fingerprint;
 use crate::table::{Progress, runs};
 
-/// The fewest tokens are the crowd's, halved this often.
+/// The fewest tokens are the peers', halved this often.
 const HALVINGS: u32 = 8;
 /// The factor between two learning rates that are tried.
 pub(super) const RATE_FACTOR: f32 = 1.6;
@@ -68,7 +68,7 @@ impl<'a> Curve<'a> {
         Ok(self.best)
     }
 
-    /// The tokens that the machine needs for this loss. Beyond the crowd's own tokens it is not extrapolated.
+    /// The tokens that the machine needs for this loss. Beyond the peers' own tokens it is not extrapolated.
     pub(super) fn tokens_to(&mut self, loss: f64) -> Result<f64, CommandError> {
         let mut halvings = self.first;
         while halvings < HALVINGS && self.loss(halvings)? < loss {
@@ -176,7 +176,7 @@ impl<'a> Curve<'a> {
     }
 }
 
-/// The value at `x` of the parabola through three points. A line through two would flatter the crowd, since the curve is convex.
+/// The value at `x` of the parabola through three points. A line through two would flatter the peers, since the curve is convex.
 fn through(points: [(f64, f64); 3], x: f64) -> f64 {
     let term = |(at, (own, y)): (usize, (f64, f64))| {
         [1, 2]

@@ -58,7 +58,7 @@ pub(super) enum Job {
 }
 
 impl Job {
-    /// The machines that so many peers must be worth.
+    /// The speedup that so many peers must reach.
     pub(super) fn goals(self) -> &'static [(usize, f64)] {
         match self {
             Job::Lora => &[(1, 0.9), (4, 2.0)],

@@ -1,4 +1,4 @@
-//! Trains with a crowd, or finds that run among the stored ones.
+//! Trains with several peers, or finds that run among the stored ones.
 
 use driftless_protocol::Hash;
 use driftless_protocol::basics::time::Time;
@@ -12,25 +12,25 @@ use crate::scenario::Plan;
 use crate::table::Progress;
 use crate::world::Validator;
 
-/// A crowd that is ready to train.
+/// A distributed run that is ready to train.
 pub(super) struct Planned {
     pub plan: Plan,
-    /// What tells it from other crowds with the same manifest.
+    /// What tells it from other runs with the same manifest.
     pub row: String,
     pub model: String,
     /// The tokens per second of one machine.
     pub speed: f64,
-    /// The machines that the planner expects it to be worth.
+    /// The speedup that the planner expects.
     pub estimate: Option<f64>,
     /// Whether a peer counts as present before it has joined.
     pub counts_all_peers: bool,
 }
 
-/// The result of one run of a crowd.
+/// The result of one distributed run.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Crowd {
+pub(super) struct Distributed {
     pub loss: f64,
-    /// The tokens that one machine trains in the crowd's time.
+    /// The tokens that one machine trains in the peers' time.
     pub tokens_of_one: f64,
     /// The machines that had joined, on average. Those that are down after a failure count too.
     pub present: f64,
@@ -51,23 +51,23 @@ impl Planned {
         seed: u64,
         results: Option<&Results<Finished>>,
         progress: &Progress,
-    ) -> Result<Crowd, String> {
+    ) -> Result<Distributed, String> {
         let Some(results) = results else { return self.train(task, progress) };
         let session =
             Hash::of(format!("{:?}", (self.plan.setup.manifest.id(), &self.row, values)).as_bytes());
-        let fingerprint = fingerprint::of_crowd(&self.plan)?;
-        if let Some(Finished::Crowd(crowd)) = results.find(session, fingerprint)? {
+        let fingerprint = fingerprint::of_peers(&self.plan)?;
+        if let Some(Finished::Distributed(distributed)) = results.find(session, fingerprint)? {
             progress.add(task.tokens());
-            return Ok(Crowd { estimate: self.estimate, ..crowd });
+            return Ok(Distributed { estimate: self.estimate, ..distributed });
         }
-        let crowd = self.train(task, progress)?;
-        let (Planned { row, model, .. }, outcome) = (self, Finished::Crowd(crowd.clone()));
+        let distributed = self.train(task, progress)?;
+        let (Planned { row, model, .. }, outcome) = (self, Finished::Distributed(distributed.clone()));
         let run = Run { row, model, seed, outcome, session, fingerprint: Some(fingerprint) };
         results.add(&run).map_err(|error| error.to_string())?;
-        Ok(crowd)
+        Ok(distributed)
     }
 
-    fn train(&self, task: &dyn Task, progress: &Progress) -> Result<Crowd, String> {
+    fn train(&self, task: &dyn Task, progress: &Progress) -> Result<Distributed, String> {
         let (mut world, mut booked) = (self.plan.world().map_err(|error| error.to_string())?, 0);
         let ended = world.run_until(Time(8760 * 3_600_000_000), |world| {
             let counted = world.certified().control.counted_tokens;
@@ -85,7 +85,7 @@ impl Planned {
             world.peers().iter().map(|peer| peer.setup.possible_steps(world.now().since(peer.setup.start)));
         let possible = steps.sum::<f64>() * f64::from(batch) * f64::from(manifest.model.context());
         let tokens_of_one = validation.seconds * self.speed;
-        Ok(Crowd {
+        Ok(Distributed {
             loss: validation.loss.ok_or("training diverged")?,
             tokens_of_one,
             present: if self.counts_all_peers {

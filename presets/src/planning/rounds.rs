@@ -23,11 +23,11 @@ const DAY: Span = Span::seconds(86_400);
 impl Search {
     /// The seconds of the shortest round that is worth its CPU time.
     pub(super) fn least_seconds(&self) -> f64 {
-        let (given, around) = (&self.given, &self.crowd.around);
+        let (given, around) = (&self.given, &self.space.around);
         let samples = f64::from(given.training.batch) * f64::from(around.peers.contributors);
         let end = given.stop_at.filter(|_| self.recipe == Recipe::Script);
         let session = end.map_or(f64::INFINITY, |end| end as f64 / samples / around.steps_per_second);
-        let blocked = if self.crowd.counts_optimizer { blocked_seconds(given) } else { 0.0 };
+        let blocked = if self.space.counts_optimizer { blocked_seconds(given) } else { 0.0 };
         MIN_ROUND.min(session / SCRIPT_ROUNDS).max(BLOCKED_PARTS * blocked)
     }
 
@@ -36,9 +36,9 @@ impl Search {
         // Muon's formulas are for the planned rounds. Only a speed that was given tells their time.
         let is_short = self.has_short_rounds(&choice.manifest, &choice.plan);
         let is_planned = self.recipe == Recipe::Scratch && self.knows_speed && !is_short;
-        let Choice { manifest, around, plan, worth } = choice;
+        let Choice { manifest, around, plan, speedup } = choice;
         let seconds = |plan| if is_planned { planned_seconds(plan) } else { self.least_seconds() };
-        let enough = (worth.rounds * f64::from(plan.steps) / ENOUGH_ROUNDS) as u32;
+        let enough = (speedup.rounds * f64::from(plan.steps) / ENOUGH_ROUNDS) as u32;
         let steps = match self.recipe {
             Recipe::Preset => self.given.method.period(),
             // A script's end may be unknown, and a single step gains nothing with its optimizer.
@@ -63,7 +63,7 @@ impl Search {
         let deadline = manifest.deadline.maximum.max(period).max(steps).min(DAY);
         let needed = match manifest.combine.encoding() {
             // A guess is no reason to refuse a link.
-            Some(_) if self.is_for_any_crowd => 0.0,
+            Some(_) if self.is_for_any_count => 0.0,
             // The swarm's timeouts follow from the minimum bandwidth, so that is half of what a member uses.
             Some(_) => {
                 plan.roles.contributor.bytes.blobs_sent * plan.blobs.len() as f64 / plan.pace.period / 2.0
@@ -79,7 +79,7 @@ impl Search {
 
     /// Lowers a minimum bandwidth, so that links of half the expected bandwidth are not refused.
     pub(super) fn admitted_link(&self, minimum: u64) -> u64 {
-        let lines = self.crowd.around.lines;
+        let lines = self.space.around.lines;
         let rates = [lines.voter.up, lines.contributor.up].into_iter().filter_map(|up| up.limit());
         rates.map(|rate| rate.div_ceil(2)).fold(minimum, u64::min)
     }

@@ -10,7 +10,7 @@ use driftless_protocol::agreed::manifest::{Manifest, Origin, Preset};
 use driftless_protocol::model::Family;
 use tempfile::NamedTempFile;
 
-use super::crowd::Planned;
+use super::distributed::Planned;
 use super::job::{self, Job};
 use super::single::{COOLDOWNS, Offsets, RATE_FACTOR};
 use super::task::{HOME_KILOBITS, Members, Task, sample, with_values};
@@ -157,7 +157,7 @@ impl Task for FineTuning {
         Ok(setup)
     }
 
-    fn crowd(
+    fn distributed(
         &self,
         peers: usize,
         [_, _, rate, ..]: Offsets,
@@ -189,7 +189,7 @@ impl Task for FineTuning {
         let expected = if forecast { coming } else { ExpectedPeers::default() };
         let settings =
             job::decide(&self.real, &plan.setup.manifest, expected).map_err(|error| error.to_string())?;
-        let estimate = self.members.are_equal().then(|| settings.estimate(&coming).worth.machines);
+        let estimate = self.members.are_equal().then(|| settings.estimate(&coming).speedup.machines);
         adopt(&mut plan.setup, settings.manifest, values).map_err(|error| error.to_string())?;
         let row = format!(
             "{peers} peers at {} tokens/s{}, {million_tokens}M tokens, {validation_windows} windows{}",

@@ -12,10 +12,10 @@ const FASTEST: Duration = Duration::from_millis(5);
 const SPREAD: u32 = 8;
 
 /// The step time of each site, fastest first.
-pub(crate) fn step_times(silos: usize) -> impl Iterator<Item = Duration> {
-    let last = silos.saturating_sub(1).max(1) as f64;
+pub(crate) fn step_times(sites: usize) -> impl Iterator<Item = Duration> {
+    let last = sites.saturating_sub(1).max(1) as f64;
     // Each is slower than the one before by the same factor.
-    (0..silos).map(move |silo| FASTEST.mul_f64(f64::from(SPREAD).powf(silo as f64 / last)))
+    (0..sites).map(move |site| FASTEST.mul_f64(f64::from(SPREAD).powf(site as f64 / last)))
 }
 
 /// One file per site: the given files, or a round-robin split of the built-in dataset.
@@ -40,10 +40,10 @@ pub(crate) fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<Pa
     // A line that contains letters is a header.
     let (header, rows): (Vec<&str>, Vec<&str>) =
         text.lines().partition(|line| line.chars().any(char::is_alphabetic));
-    let part = |silo: usize| {
-        let rows = rows.iter().skip(silo).step_by(plan.peers);
+    let part = |site: usize| {
+        let rows = rows.iter().skip(site).step_by(plan.peers);
         let lines: Vec<&str> = header.iter().chain(rows).copied().collect();
-        let path = dir.join(format!("silo-{silo}.csv"));
+        let path = dir.join(format!("silo-{site}.csv"));
         write(&path, (lines.join("\n") + "\n").as_bytes()).map(|()| path)
     };
     (0..plan.peers).map(part).collect()
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_silo_takes_eight_times_as_long_as_the_fastest() {
+    fn the_slowest_site_takes_eight_times_as_long_as_the_fastest() {
         let times: Vec<u128> = step_times(5).map(|time| time.as_micros()).collect();
         assert_eq!(times, [5_000, 8_408, 14_142, 23_784, 40_000]);
         assert_eq!(step_times(1).collect::<Vec<_>>(), [FASTEST]);

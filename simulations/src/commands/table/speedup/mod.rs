@@ -1,9 +1,9 @@
 //! `driftless-sim table worth`: the speedup of several peers over one machine.
 //!
-//! That is the time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. That
+//! That is the time that one tuned machine needs to reach the peers' final validation loss, divided by the peers' time. That
 //! machine is as fast as the fastest member. Only the JSON field `worth` counts machines of the members' mean speed.
 
-mod crowd;
+mod distributed;
 mod figure;
 mod fine_tuning;
 mod job;
@@ -23,7 +23,7 @@ use super::results::Results;
 use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::runs::Outcome;
-use crowd::Crowd;
+use distributed::Distributed;
 use fine_tuning::FineTuning;
 use scratch::{Links, RealSpeed, Scratch, fastest_speed};
 use single::{Curve, Offsets};
@@ -102,7 +102,7 @@ pub struct Arguments {
 #[serde(untagged)]
 enum Finished {
     Single(Outcome),
-    Crowd(Crowd),
+    Distributed(Distributed),
 }
 
 fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
@@ -117,7 +117,7 @@ fn relative_speed(text: &str) -> Result<f64, &'static str> {
 }
 
 impl Arguments {
-    /// The sizes of the crowds.
+    /// The numbers of peers.
     fn sizes(&self) -> Result<Vec<u16>, CommandError> {
         match self.speeds.len() {
             0 => Ok(self.peers.clone()),
@@ -149,7 +149,7 @@ fn task(arguments: &Arguments) -> Result<Box<dyn Task>, CommandError> {
     Ok(Box::new(Scratch::new(&arguments.model, data, real, links, arguments.rough, members)?))
 }
 
-/// Measures the crowds and prints their worth. With `check`, a missed goal is an error.
+/// Measures the distributed runs and prints their speedups. With `check`, a missed goal is an error.
 ///
 /// # Errors
 /// The text is too short, a setting is invalid, or a run failed.
@@ -169,34 +169,34 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let sizes = arguments.sizes()?;
     let progress = Progress::new(task.tokens() * (sizes.len() * seeds.len()) as u64);
     let crowds = run_all(&sizes, &choice, &progress, |peers, seed| {
-        let crowd = task
-            .crowd(peers.into(), tuned, &arguments.set, seed)
+        let distributed = task
+            .distributed(peers.into(), tuned, &arguments.set, seed)
             .and_then(|planned| planned.run(task, &arguments.set, seed, results.as_ref(), &progress));
-        let crowd = crowd.map_err(|error| format!("{peers} peers: {error}"))?;
-        let Crowd { loss, tokens_of_one, settings, .. } = &crowd;
+        let distributed = distributed.map_err(|error| format!("{peers} peers: {error}"))?;
+        let Distributed { loss, tokens_of_one, settings, .. } = &distributed;
         eprintln!(
             "{peers} peers reach {loss:.4} with seed {seed}, while one machine trains on {tokens_of_one:.0} tokens; {settings}"
         );
-        Ok(crowd)
+        Ok(distributed)
     })?;
     let (mut bounds, mut points) = (Bounds::default(), Vec::new());
     for (peers, runs) in crowds {
-        let of = |value: fn(&Crowd) -> f64| mean(runs.iter().map(value));
+        let of = |value: fn(&Distributed) -> f64| mean(runs.iter().map(value));
         let (loss, losses) = (of(|run| run.loss), runs.iter().map(|run| run.loss).collect::<Vec<_>>());
         let at_mean_speed = curve.tokens_to(loss)? / of(|run| run.tokens_of_one);
-        let worth = at_mean_speed / fastest_speed(peers.into(), arguments.spread.unwrap_or(1).into());
+        let speedup = at_mean_speed / fastest_speed(peers.into(), arguments.spread.unwrap_or(1).into());
         let at_mean_speed = at_mean_speed / Members::new(&arguments.speeds).mean_speed();
-        let (Crowd { estimate, settings, .. }, present, rounds) =
+        let (Distributed { estimate, settings, .. }, present, rounds) =
             (&runs[0], of(|run| run.present), of(|run| run.rounds));
         let digits = if arguments.speeds.is_empty() { 1 } else { 2 };
         match json {
             true => println!(
                 "{}",
-                json!({"table": "worth", "peers": peers, "worth": at_mean_speed, "worth_in_fastest": worth, "present": present,
+                json!({"table": "worth", "peers": peers, "worth": at_mean_speed, "worth_in_fastest": speedup, "present": present,
                     "losses": losses, "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
             ),
             false => println!(
-                "{peers} peers have a speedup of {worth:.digits$} (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
+                "{peers} peers have a speedup of {speedup:.digits$} (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
                  machines counted; {settings}",
                 estimate.map_or("none".into(), |machines| format!("{machines:.1}")),
                 each(&losses),
@@ -207,14 +207,14 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
         for (_, goal) in goals.iter().filter(|(size, _)| *size == usize::from(peers)) {
             let goal = goal * arguments.goal * present / f64::from(peers);
             bounds.require(
-                worth >= goal,
-                format_args!("{peers} peers have a speedup of {worth:.2}, not {goal:.2}"),
+                speedup >= goal,
+                format_args!("{peers} peers have a speedup of {speedup:.2}, not {goal:.2}"),
             );
         }
         if let Some(estimate) = estimate.filter(|_| !arguments.rough) {
-            bounds.near(&format!("the estimate for {peers} peers"), estimate, worth, ESTIMATE * worth);
+            bounds.near(&format!("the estimate for {peers} peers"), estimate, speedup, ESTIMATE * speedup);
         }
-        points.push((f64::from(peers), worth));
+        points.push((f64::from(peers), speedup));
     }
     if let Some((path, file)) = arguments.figure.as_deref().zip(output) {
         let svg = figure::svg(&points).map_err(|error| failed(path, &*error))?;

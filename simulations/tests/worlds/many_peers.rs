@@ -5,7 +5,7 @@ use driftless_sim::scenario::Scenario;
 
 use crate::support::{complete, report};
 
-const CROWD: &str = r#"
+const MANY_PEERS: &str = r#"
 name = "crowd"
 tokens = 6_000
 seed = 5
@@ -32,11 +32,11 @@ keep-history = false
 "#;
 
 fn world() -> World {
-    Scenario::parse(CROWD).unwrap().plan().unwrap().world().unwrap()
+    Scenario::parse(MANY_PEERS).unwrap().plan().unwrap().world().unwrap()
 }
 
 #[test]
-fn gossip_reaches_a_crowd_along_few_links_and_its_blobs_weigh_what_the_model_does() {
+fn gossip_reaches_many_peers_along_few_links_and_its_blobs_weigh_what_the_model_does() {
     let mut world = world();
     complete(&mut world, 600);
     assert!(world.peers().iter().all(|peer| peer.validation_loss() == Some(5.0)), "{}", report(&world));
@@ -52,7 +52,7 @@ fn gossip_reaches_a_crowd_along_few_links_and_its_blobs_weigh_what_the_model_doe
 }
 
 #[test]
-fn a_seed_replays_its_crowd() {
+fn a_seed_replays_its_large_session() {
     let traces = [(); 2].map(|()| {
         let mut world = world();
         complete(&mut world, 600);

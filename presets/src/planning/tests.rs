@@ -1,4 +1,4 @@
-//! Tests of the planner's choices for a crowd.
+//! Tests of the planner's choices for several peers.
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::Committee;
@@ -8,8 +8,8 @@ use driftless_protocol::method::Method;
 use driftless_protocol::model::ExternalShape;
 use driftless_protocol::planner::{Circumstances, Peers, plan};
 
-use super::Crowd;
-use super::training::adjust_to_crowd;
+use super::SearchSpace;
+use super::training::adjust_to_peers;
 use crate::external;
 use crate::presets::Overrides;
 use crate::settings::{ExpectedPeers, Requested, Settings, Start, decide};
@@ -22,17 +22,17 @@ fn settings(model: &str, tokens: u64, count: u32, speed: f64, spread: Option<f64
 }
 
 fn settings_for(model: &str, tokens: u64, peers: ExpectedPeers) -> Settings {
-    let (mut preset, founder) = (Manifest::preset(model).unwrap(), PeerKey::default());
+    let (mut preset, creator) = (Manifest::preset(model).unwrap(), PeerKey::default());
     preset.training.budget_tokens = tokens;
     let data = Data::Public { files: Vec::new(), samples_per_epoch: 1 };
-    let draft = preset.clone().manifest(Committee::Elected { founder }, data);
+    let draft = preset.clone().manifest(Committee::Elected { creator }, data);
     let draft =
-        Manifest { admission: Admission::Invitation { issuer: founder }, stop_at: Some(tokens), ..draft };
+        Manifest { admission: Admission::Invitation { issuer: creator }, stop_at: Some(tokens), ..draft };
     decide(draft, &Requested::new(Start::Scratch(preset.into()), Overrides::default(), peers))
 }
 
 fn machines(settings: &Settings) -> f64 {
-    settings.worth.unwrap().machines
+    settings.speedup.unwrap().machines
 }
 
 /// Muon's step takes as long as 8,192 tokens here, so a search that stops at the model's usual batch sizes finds one machine.
@@ -43,13 +43,14 @@ fn a_large_model_gets_a_batch_that_outweighs_its_optimizer() {
 }
 
 #[test]
-fn members_that_would_lower_the_worth_become_reserves() {
+fn members_that_would_lower_the_speedup_become_reserves() {
     let (model, tokens) = ("gpt:2-4-256-256", 40_000_000);
     let chosen = settings(model, tokens, 128, 200_000.0, None);
     assert!(chosen.manifest.max_contributors < 128 && chosen.manifest.features().reserves, "{chosen:?}");
     // The same peers, all of whom contribute.
     let around = Circumstances { peers: Peers { voters: 4, ..chosen.around.peers }, ..chosen.around };
-    let crowd = Crowd { around, counts_optimizer: true, plan, batch: true, period: true, aggregation: true };
+    let space =
+        SearchSpace { around, counts_optimizer: true, plan, batch: true, period: true, aggregation: true };
     let manifest = chosen.manifest.clone();
     let given = Manifest {
         reserves: false,
@@ -63,16 +64,16 @@ fn members_that_would_lower_the_worth_become_reserves() {
         planned_link: None,
         ..manifest
     };
-    let all = crowd.choose(&given);
-    assert!(all.plan.drawn == 128 && machines(&chosen) > all.worth.machines, "{all:?}");
+    let all = space.choose(&given);
+    assert!(all.plan.drawn == 128 && machines(&chosen) > all.speedup.machines, "{all:?}");
 }
 
 /// The planner tries powers of two for the contributors, so a number between them may be a little better.
 #[test]
 fn more_peers_get_no_worse_a_plan() {
-    let worths = [8, 12, 16, 24, 32, 128]
+    let speedups = [8, 12, 16, 24, 32, 128]
         .map(|peers| machines(&settings("gpt:2-4-256-256", 40_000_000, peers, 20_000.0, None)));
-    assert!(worths.is_sorted_by(|fewer, more| 0.97 * fewer <= *more), "{worths:?}");
+    assert!(speedups.is_sorted_by(|fewer, more| 0.97 * fewer <= *more), "{speedups:?}");
 }
 
 #[test]
@@ -89,11 +90,11 @@ fn faster_voters_get_no_worse_a_plan() {
 
 /// The values are those of the table in docs/research/methods.md.
 #[test]
-fn a_crowd_gets_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period() {
+fn many_peers_get_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period() {
     let few = settings("gpt:4-12-768-256", 3_000_000_000, 4, 5_000.0, None).manifest;
     let adjusted = |peers, steps| {
         let mut manifest = few.clone();
-        adjust_to_crowd(&mut manifest, peers, steps);
+        adjust_to_peers(&mut manifest, peers, steps);
         let Method::TernLoCo(method) = &manifest.method else { panic!() };
         (method.eta, manifest.training.warmup, manifest.muon_momentum, manifest.lookahead)
     };
@@ -103,7 +104,7 @@ fn a_crowd_gets_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period
 }
 
 #[test]
-fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
+fn many_peers_on_home_links_get_four_seats_and_finer_codecs_for_fast_voters() {
     let [even, uneven] =
         [None, Some(10.0)].map(|spread| settings("gpt:4-12-768-256", 3_000_000_000, 64, 5_000.0, spread));
     let manifest = &even.manifest;
@@ -116,10 +117,10 @@ fn a_crowd_on_home_links_gets_four_seats_and_finer_codecs_for_fast_voters() {
 fn script(parameters: u64, steps: Option<u64>, peers: ExpectedPeers) -> Manifest {
     let shape = ExternalShape { parameters, creator_group_size: 1 };
     let mut preset = external::preset(shape, Overrides::default()).unwrap();
-    (preset.method, preset.training.budget_tokens) = (external::for_crowd(&preset.method, 4), 5_000_000);
-    let (founder, data) = (PeerKey::default(), Data::Indexed { samples_per_epoch: 1, start_with: 1 });
-    let mut draft = preset.manifest(Committee::Elected { founder }, data);
-    (draft.admission, draft.outer_gain) = (Admission::Invitation { issuer: founder }, true);
+    (preset.method, preset.training.budget_tokens) = (external::for_peers(&preset.method, 4), 5_000_000);
+    let (creator, data) = (PeerKey::default(), Data::Indexed { samples_per_epoch: 1, start_with: 1 });
+    let mut draft = preset.manifest(Committee::Elected { creator }, data);
+    (draft.admission, draft.outer_gain) = (Admission::Invitation { issuer: creator }, true);
     draft.stop_at = steps.map(|steps| 4 * steps * u64::from(draft.training.batch));
     decide(draft, &Requested::new(Start::Script, Overrides::default(), peers)).manifest
 }

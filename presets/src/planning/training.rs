@@ -5,14 +5,14 @@ use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Training};
 use driftless_protocol::method::Method;
 use driftless_protocol::model::{Family, Model};
 
-/// The share of the budget over which the learning rate falls. A crowd has few steps, and needs most of them at the peak rate.
+/// The share of the budget over which the learning rate falls. Many peers have few steps, and need most of them at the peak rate.
 pub(crate) const COOLDOWN: f32 = 0.4;
 /// AdamW's momentum. The delay of an exchange acts as momentum too, and the usual 0.9 would oscillate.
 const BETA1: f32 = 0.6;
 /// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
 /// itself. That is a bias, which no number of peers averages away.
 const REMEMBERED_TOKENS: f64 = 32_768.0;
-/// The outer steps by which a crowd's members train ahead, for each round of delay.
+/// The outer steps by which many members train ahead, for each round of delay.
 const LOOKAHEAD: f64 = 0.8;
 /// In rounds of more steps than this, a member's own steps make up for more of the delay, and the lookahead shrinks. More than 16
 /// peers also overshoot, unless Muon's rate is lower.
@@ -64,7 +64,7 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
 ///
 /// The mean of many peers has little noise. A longer outer step with lower inner rates moves it as far, and keeps each peer nearer to
 /// it. Weight decay is part of every update, so that step multiplies it too.
-pub(super) fn adjust_to_crowd(manifest: &mut Manifest, peers: u32, steps: u32) {
+pub(super) fn adjust_to_peers(manifest: &mut Manifest, peers: u32, steps: u32) {
     if peers <= 4 {
         return;
     }
@@ -103,8 +103,10 @@ mod tests {
 
     #[test]
     fn the_second_moment_of_a_small_batch_remembers_more_steps() {
-        let (committee, data) =
-            (Committee::Steward { key: PeerKey(Hash::of(b"").0) }, Data::Private { max_tokens_per_slot: 1 });
+        let (committee, data) = (
+            Committee::SoleVoter { key: PeerKey(Hash::of(b"").0) },
+            Data::Private { max_tokens_per_slot: 1 },
+        );
         let mut manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
         // A sample has 64 tokens, and 512 / 32,768 is above the usual 0.01.
         for (batch, beta2) in [(1, Some(1.0 - 0.002)), (4, Some(1.0 - 0.0078)), (8, None)] {

@@ -1,4 +1,4 @@
-//! Tests of the defaults for a crowd, and of the table that measures what it is worth.
+//! Tests of the defaults for several peers, and of the table that measures their speedup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn a_scenario_that_names_the_planners_batch_size_gets_the_same_session() {
 }
 
 #[test]
-fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_only_the_runs_of_other_code() {
+fn the_speedup_table_tunes_only_short_runs_if_asked_to_and_repeats_only_the_runs_of_other_code() {
     let folder = tempfile::tempdir().unwrap();
     let text = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compute/data/tinyshakespeare.txt");
     std::fs::copy(text, folder.path().join("text")).unwrap();
@@ -57,9 +57,9 @@ fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_only_the_runs_o
     std::fs::write(folder.path().join("runs"), &stale).unwrap();
     let (second, more_runs) = table();
     assert_eq!(more_runs, format!("{stale}{}\n{}\n", lines[4], lines[5]));
-    let worth = |line: &Value| line["worth"].as_f64().unwrap();
+    let speedup = |line: &Value| line["worth"].as_f64().unwrap();
     assert!(
-        (worth(&second) - worth(&first)).abs() < 1e-9 && second["estimate"] == first["estimate"],
+        (speedup(&second) - speedup(&first)).abs() < 1e-9 && second["estimate"] == first["estimate"],
         "{second}"
     );
 }

@@ -7,10 +7,10 @@ mod fine_tuning;
 mod rounds;
 mod search;
 mod short_rounds;
+mod speedup;
 #[cfg(test)]
 mod tests;
 pub(crate) mod training;
-mod worth;
 
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::method::codec::Codec;
@@ -19,12 +19,12 @@ use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan};
 
 pub(crate) use search::{Search, UTILIZATION};
+pub use speedup::Speedup;
 pub use training::set_training;
-pub use worth::Worth;
 
 use crate::presets::Overrides;
 
-/// Whether a model on a shared dataset gets the crowd's method, TernLoCo. It does not if another method is named, or is implied by a
+/// Whether a model on a shared dataset gets the planned method, TernLoCo. It does not if another method is named, or is implied by a
 /// dense codec or a robust aggregation.
 #[must_use]
 pub fn suits(model: &Model, given: &Overrides) -> bool {
@@ -34,7 +34,7 @@ pub fn suits(model: &Model, given: &Overrides) -> bool {
         && matches!(given.combine, None | Some(Combine::Mean | Combine::EncodedMean(_)))
 }
 
-/// The crowd's method for this many `peers`, with the period and the fragments of the `usual` one.
+/// The planned method for this many `peers`, with the period and the fragments of the `usual` one.
 pub(crate) fn method(usual: &Method, peers: u32, overrun: u32) -> Method {
     // The more peers there are, the less of what one of them has not sent is worth keeping in its parameters.
     let (gamma, codec) = (2.0 / peers.max(4) as f32, search::ternary(640));
@@ -71,7 +71,7 @@ pub(crate) enum Recipe {
 
 /// The expected peers, and which settings the creator has left open.
 #[derive(Debug, Clone, Copy)]
-pub struct Crowd {
+pub struct SearchSpace {
     /// Its speed is that at the given manifest's batch size.
     pub around: Circumstances,
     /// Whether a step also takes time for Muon's matrix products, as it does on real hardware.
@@ -95,11 +95,11 @@ pub struct Choice {
     pub around: Circumstances,
     /// Its plan.
     pub plan: Plan,
-    /// What it is worth.
-    pub worth: Worth,
+    /// Its speedup.
+    pub speedup: Speedup,
 }
 
-impl Crowd {
+impl SearchSpace {
     /// Completes a manifest of a language model, whose token budget is final.
     #[must_use]
     pub fn choose(&self, given: &Manifest) -> Choice {

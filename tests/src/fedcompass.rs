@@ -163,7 +163,7 @@ fn of_masked_updates_only_the_sum_is_known() {
 }
 
 #[test]
-fn a_demo_shows_what_became_of_each_silo() {
+fn a_demo_shows_what_became_of_each_site() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("D");
     let demo =
@@ -172,12 +172,12 @@ fn a_demo_shows_what_became_of_each_silo() {
     assert_eq!(demo.wait(), Some(0));
     let summary = demo.said.last().unwrap();
     assert_eq!(summary["replicas_identical"], true);
-    let silos: Vec<&Value> = summary["peers"].as_array().unwrap().iter().map(|peer| &peer["silo"]).collect();
-    assert_eq!(silos.len(), 5);
-    let of = |name: &str| -> Vec<u64> { silos.iter().map(|silo| silo[name].as_u64().unwrap()).collect() };
-    assert!(of("updates").iter().all(|updates| *updates > 0), "{silos:?}");
+    let sites: Vec<&Value> = summary["peers"].as_array().unwrap().iter().map(|peer| &peer["silo"]).collect();
+    assert_eq!(sites.len(), 5);
+    let of = |name: &str| -> Vec<u64> { sites.iter().map(|site| site[name].as_u64().unwrap()).collect() };
+    assert!(of("updates").iter().all(|updates| *updates > 0), "{sites:?}");
     // The last site is held to 40 ms a step. On a busy machine the others may be just as slow.
-    assert!(silos[4]["trained"].as_f64().unwrap() > 0.03 * of("steps")[4] as f64, "{silos:?}");
+    assert!(sites[4]["trained"].as_f64().unwrap() > 0.03 * of("steps")[4] as f64, "{sites:?}");
     let reported = run(["history", "--csv", "--dir", text(&dir.join("peer-2"))]).done();
     let mut counted: BTreeMap<&str, u64> = BTreeMap::new();
     for line in reported.lines().skip(1) {

@@ -29,7 +29,7 @@ const MUON_FACTOR: f64 = 0.7;
 
 impl Search {
     pub(super) fn has_short_rounds(&self, manifest: &Manifest, plan: &Plan) -> bool {
-        let applies = self.recipe == Recipe::Scratch && self.crowd.period && self.crowd.counts_optimizer;
+        let applies = self.recipe == Recipe::Scratch && self.space.period && self.space.counts_optimizer;
         applies && manifest.combine == Combine::Mean && plan.pace.period < SHORT
     }
 
@@ -50,7 +50,7 @@ impl Search {
             Choice { manifest, ..timed }
         });
         let choices = choices.filter(|choice| self.has_short_rounds(&choice.manifest, &choice.plan));
-        choices.max_by(|a, b| a.worth.machines.total_cmp(&b.worth.machines))
+        choices.max_by(|a, b| a.speedup.machines.total_cmp(&b.speedup.machines))
     }
 }
 

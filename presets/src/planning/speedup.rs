@@ -1,6 +1,6 @@
-//! Estimates what a crowd is worth: the time that one tuned machine needs for the crowd's final loss, over the crowd's time.
+//! Estimates the speedup of several peers: the time that one tuned machine needs for the peers' final loss, over the peers' time.
 //!
-//! The crowd needs more tokens than that machine for the same loss. The excess falls with the number of rounds, and grows with
+//! The peers need more tokens than that machine for the same loss. The excess falls with the number of rounds, and grows with
 //! the number of peers, the delay of an exchange and the codec's error. The constants are fitted to `driftless-sim table worth`.
 
 use driftless_protocol::agreed::manifest::Manifest;
@@ -10,7 +10,7 @@ use driftless_protocol::planner::{Circumstances, Plan, has_fast_voters};
 const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
-/// What each peer beyond 16 adds to the excess of a crowd with very many rounds.
+/// What each peer beyond 16 adds to the excess of a session with very many rounds.
 const LEAST_EXCESS: f64 = 0.025;
 /// The largest sessions with which the estimate has been compared, as parameters and peers.
 const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
@@ -21,8 +21,8 @@ const FEWEST_ROUNDS: f64 = 100.0;
 
 /// What a session is estimated to achieve.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Worth {
-    /// The number of machines that it is worth.
+pub struct Speedup {
+    /// The speedup over one machine.
     pub machines: f64,
     /// The outer steps of the whole model.
     pub rounds: f64,
@@ -47,7 +47,7 @@ fn inner_cost(steps: f64, batch: f64, overhead: f64) -> f64 {
 }
 
 /// The number of equally fast peers whose mean is as noisy as that of these, a quarter of whom is `spread` times as fast. The fast
-/// ones take more steps and weigh more, so such a crowd behaves like a smaller one of faster machines.
+/// ones take more steps and weigh more, so such a session behaves like a smaller one of faster machines.
 fn effective_peers(peers: u32, spread: f64) -> f64 {
     let (fast, slow) = (f64::from(peers / 4), f64::from(peers - peers / 4));
     (slow + fast * spread).powi(2) / (slow + fast * spread * spread)
@@ -57,9 +57,14 @@ fn is_measured(parameters: u64, peers: u32, rounds: f64) -> bool {
     rounds >= FEWEST_ROUNDS && MEASURED.iter().any(|&(largest, most)| parameters <= largest && peers <= most)
 }
 
-impl Worth {
+impl Speedup {
     /// The estimate for a manifest of [`choose`](super::choose).
-    pub(super) fn of(manifest: &Manifest, around: &Circumstances, plan: &Plan, workload: Workload) -> Worth {
+    pub(super) fn of(
+        manifest: &Manifest,
+        around: &Circumstances,
+        plan: &Plan,
+        workload: Workload,
+    ) -> Speedup {
         let Workload { overhead, spread, is_pretrained } = workload;
         let fast = manifest.with_fast_rounds().filter(|_| has_fast_voters(manifest, around));
         let manifest = fast.as_ref().unwrap_or(manifest);
@@ -82,9 +87,9 @@ impl Worth {
             let is_extrapolated = plan.parameters > MEASURED_TUNING.0
                 || plan.drawn > MEASURED_TUNING.1
                 || rounds < FEWEST_ROUNDS;
-            return Worth { machines, rounds, is_extrapolated };
+            return Speedup { machines, rounds, is_extrapolated };
         }
-        // In a large crowd, a coarse result costs less than the rounds that it saves.
+        // In a large session, a coarse result costs less than the rounds that it saves.
         let coarseness = 0.25 * (16.0 / peers).min(1.0).sqrt() / result_bits.powf(1.6);
         // A residual holds work back for a number of rounds that is inverse to the bits.
         let codecs = (1.0 + 0.2 / bits) * (1.0 + coarseness);
@@ -101,7 +106,7 @@ impl Worth {
         let alone =
             alone.map(|batch| inner_cost(tokens / batch, batch, overhead)).fold(f64::INFINITY, f64::min);
         let cost = inner_cost(steps, batch, overhead) + excess * (1.0 + overhead / batch);
-        Worth {
+        Speedup {
             machines: selected * plan.pace.utilization * alone / cost,
             rounds,
             is_extrapolated: !is_measured(plan.parameters, plan.drawn, rounds),

@@ -9,7 +9,7 @@ use driftless_protocol::method::{Combine, EncodedMean, StreamingDiLoCo};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan, blocked_seconds};
 
-use super::{Choice, Crowd, Recipe};
+use super::{Choice, Recipe, SearchSpace};
 use crate::settings::PEERS;
 
 /// The bytes per 4,096 values that are tried for updates, and for the voters' result.
@@ -21,7 +21,7 @@ const SCRIPT_UPDATES: std::ops::RangeInclusive<u16> = 116..=640;
 const TUNING_UPDATES: std::ops::RangeInclusive<u16> = 116..=336;
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.015;
-/// Each further faulty voter that the seats tolerate may cost this much of the worth.
+/// Each further faulty voter that the seats tolerate may cost this much of the speedup.
 const TOLERANCE: f64 = 0.005;
 /// A period may stretch by this many periods: on a peer that is faster than the slowest, after a failure, or when more
 /// peers join than expected.
@@ -32,12 +32,12 @@ const LARGEST_FRAGMENT: u64 = 1 << 25;
 const MEMBERS_PER_FAST_LINE: u32 = 16;
 /// The largest batch size that a manifest allows.
 const MAX_BATCH: u64 = 1 << 20;
-/// A session for any crowd has at least this many steps in all, unless the model's usual batch size gives fewer.
+/// A session for any number of peers has at least this many steps in all, unless the model's usual batch size gives fewer.
 const LONE_STEPS: u64 = 1000;
 /// With fewer bits per parameter in a whole session, much of the work would never leave the residuals. Such a job is over before
 /// others have downloaded its model, so it gets the finest codecs and the preset's period.
 const MIN_BITS: f64 = 3.0;
-/// The fewest and the most contributors of a slot to which a larger crowd is limited.
+/// The fewest and the most contributors of a slot to which a larger session is limited.
 const SELECTED: [u32; 2] = [4, 256];
 /// Beyond this many members, most peers are not connected to a contribution's author.
 pub(super) const FULL_MESH: u32 = 64;
@@ -49,7 +49,7 @@ const LONGEST_PRESET: u32 = 240;
 /// The search for one session.
 #[derive(Debug, Clone)]
 pub(crate) struct Search {
-    pub crowd: Crowd,
+    pub space: SearchSpace,
     /// The manifest that is completed.
     pub given: Manifest,
     pub recipe: Recipe,
@@ -59,8 +59,8 @@ pub(crate) struct Search {
     pub seats: Vec<u32>,
     /// Whether the speed was given, and not assumed.
     pub knows_speed: bool,
-    /// Whether the number of peers is a guess. The mean is then encoded, since an exact one would starve a larger crowd.
-    pub is_for_any_crowd: bool,
+    /// Whether the number of peers is a guess. The mean is then encoded, since an exact one would starve a larger session.
+    pub is_for_any_count: bool,
     /// A quarter of the peers is this many times as fast as the others.
     pub spread: f64,
 }
@@ -93,22 +93,22 @@ pub(super) fn needed_fragments(model: &Model) -> u32 {
 
 impl Search {
     /// A search for equally fast peers, whose voters are settled.
-    pub(crate) fn new(crowd: Crowd, given: Manifest, recipe: Recipe) -> Search {
+    pub(crate) fn new(space: SearchSpace, given: Manifest, recipe: Recipe) -> Search {
         Search {
-            crowd,
+            space,
             given,
             recipe,
             has_open_codec: recipe != Recipe::Preset,
             has_open_fragments: matches!(recipe, Recipe::Scratch | Recipe::Pretrained),
             seats: Vec::new(),
             knows_speed: false,
-            is_for_any_crowd: false,
+            is_for_any_count: false,
             spread: 1.0,
         }
     }
 
-    /// A choice's worth, less the price of its traffic and of its blocks, and with a bonus for tolerating faults. A preset has no
-    /// estimate of its worth, and should keep its members busy in rounds that are as short as its own.
+    /// A choice's speedup, less the price of its traffic and of its blocks, and with a bonus for tolerating faults. A preset has no
+    /// estimate of its speedup, and should keep its members busy in rounds that are as short as its own.
     pub(super) fn merit(&self, choice: &Choice) -> f64 {
         let Plan { slots, roles, pace, steps, .. } = &choice.plan;
         let traffic = slots * roles.voter.bytes.blobs_received.max(1.0);
@@ -117,8 +117,8 @@ impl Search {
                 pace.utilization.min(UTILIZATION).ln() / (1.0 - UTILIZATION) - f64::from(*steps).ln()
             }
             // A script's length is often unknown, and with it what its traffic gains.
-            Recipe::Script => choice.worth.machines.ln(),
-            _ => choice.worth.machines.ln() - PRICE * (traffic.log2() + slots.log2() / 2.0),
+            Recipe::Script => choice.speedup.machines.ln(),
+            _ => choice.speedup.machines.ln() - PRICE * (traffic.log2() + slots.log2() / 2.0),
         };
         merit + TOLERANCE * f64::from((choice.around.peers.voters - 1) / 3)
     }
@@ -126,33 +126,33 @@ impl Search {
     /// Whether fewer than all members may be selected. A guess is no reason to leave any of them idle.
     pub(super) fn may_have_reserves(&self) -> bool {
         let is_estimated = matches!(self.recipe, Recipe::Scratch | Recipe::Pretrained);
-        is_estimated && self.knows_speed && !self.is_for_any_crowd && self.given.admission != Admission::Open
+        is_estimated && self.knows_speed && !self.is_for_any_count && self.given.admission != Admission::Open
     }
 
     /// The best session. If more contributors would be worth less than fewer, the other members may be reserves.
     pub(crate) fn choose(&self) -> Choice {
-        let all = self.crowd.around.peers.contributors.min(SELECTED[1]);
+        let all = self.space.around.peers.contributors.min(SELECTED[1]);
         let fewer: Vec<u32> = doublings(SELECTED[0]).take_while(|selected| *selected < all).collect();
         let mut best = self.best_for(all);
         for selected in fewer.into_iter().rev().filter(|_| self.may_have_reserves()) {
             // No contributors are worth more than their number.
-            let other = (f64::from(selected) > best.worth.machines).then(|| self.best_for(selected));
-            best = other.filter(|other| other.worth.machines > best.worth.machines).unwrap_or(best);
+            let other = (f64::from(selected) > best.speedup.machines).then(|| self.best_for(selected));
+            best = other.filter(|other| other.speedup.machines > best.speedup.machines).unwrap_or(best);
         }
         self.completed(best)
     }
 
     /// The number of peers beyond which twice as many would be worth less than a fifth more.
     pub(crate) fn useful_peers(&self) -> u32 {
-        let worth = |contributors: u32| {
+        let speedup = |contributors: u32| {
             let mut search = self.clone();
-            let peers = &mut search.crowd.around.peers;
+            let peers = &mut search.space.around.peers;
             (peers.contributors, peers.voters) = (contributors, peers.voters.min(contributors));
-            search.best_for(contributors).worth.machines
+            search.best_for(contributors).speedup.machines
         };
-        let mut last = (1, worth(1));
+        let mut last = (1, speedup(1));
         for peers in doublings(2).take_while(|peers| *peers <= SELECTED[1]) {
-            match worth(peers) {
+            match speedup(peers) {
                 machines if machines >= 1.2 * last.1 => last = (peers, machines),
                 _ => break,
             }
@@ -163,12 +163,12 @@ impl Search {
     /// The best session with this many contributors in a slot. The exact and the encoded mean call for different settings, so
     /// each has a search of its own.
     fn best_for(&self, selected: u32) -> Choice {
-        let Search { crowd, given, .. } = self;
-        let peers = crowd.around.peers;
+        let Search { space, given, .. } = self;
+        let peers = space.around.peers;
         let voters = self.seats.first().map_or(peers.voters, |seats| peers.voters.min(*seats));
-        // Fine-tuning that is too short for more than a few peers would lose a third of its worth to the noise of a result.
+        // Fine-tuning that is too short for more than a few peers would lose a third of its speedup to the noise of a result.
         let may_grow =
-            self.is_for_any_crowd && (self.recipe != Recipe::Pretrained || peers.contributors > PEERS);
+            self.is_for_any_count && (self.recipe != Recipe::Pretrained || peers.contributors > PEERS);
         let is_encodable = may_grow || peers.count() > voters;
         let is_few = !may_grow && peers.contributors <= FULL_MESH;
         let results = match self.recipe {
@@ -177,7 +177,7 @@ impl Search {
         };
         let encoded = is_encodable.then(|| results.into_iter().map(Combine::EncodedMean).collect());
         // The last one wins a tie, and the exact mean trusts the voters less.
-        let families: Vec<Vec<Combine>> = match crowd.aggregation {
+        let families: Vec<Vec<Combine>> = match space.aggregation {
             true => {
                 encoded.into_iter().chain((is_few || !is_encodable).then_some(vec![Combine::Mean])).collect()
             }
@@ -197,7 +197,7 @@ impl Search {
     }
 
     fn climb(&self, mut point: Point, rules: &[Combine]) -> Choice {
-        let usual = (self.crowd.plan)(&self.given, &self.crowd.around).roles.voter.memory.total();
+        let usual = (self.space.plan)(&self.given, &self.space.around).roles.voter.memory.total();
         // A larger batch must not take much more memory than the model's usual one.
         let fits = |choice: &Choice| {
             choice.manifest.training.batch <= self.given.training.batch
@@ -224,13 +224,13 @@ impl Search {
         if self.has_short_rounds(&best.manifest, &best.plan) {
             return self.with_short_rounds(point).unwrap_or(best);
         }
-        let bits = best.worth.rounds * point.codec.encoded_len(4096) as f64 / 512.0;
+        let bits = best.speedup.rounds * point.codec.encoded_len(4096) as f64 / 512.0;
         match self.update_bytes().next().map(ternary) {
             Some(codec)
-                if bits < MIN_BITS && (self.is_for_any_crowd || self.recipe == Recipe::Pretrained) =>
+                if bits < MIN_BITS && (self.is_for_any_count || self.recipe == Recipe::Pretrained) =>
             {
                 let fragments = self.fragments().last().unwrap_or(1);
-                let period = self.given.method.period().max(if self.crowd.period { fragments } else { 1 });
+                let period = self.given.method.period().max(if self.space.period { fragments } else { 1 });
                 self.estimate(Point { codec, combine: rules[0], fragments, ..point }, period)
             }
             _ => best,
@@ -239,9 +239,9 @@ impl Search {
 
     /// Every batch size that leaves a peer a step, or enough steps if it may be alone.
     pub(super) fn batch_sizes(&self, point: Point) -> Vec<u32> {
-        let steps = if self.is_for_any_crowd { LONE_STEPS } else { point.selected.into() };
-        let samples = self.crowd.around.tokens / u64::from(self.given.model.context()) / steps;
-        match self.crowd.batch {
+        let steps = if self.is_for_any_count { LONE_STEPS } else { point.selected.into() };
+        let samples = self.space.around.tokens / u64::from(self.given.model.context()) / steps;
+        match self.space.batch {
             true => doublings(1).take_while(|batch| u64::from(*batch) <= samples.min(MAX_BATCH)).collect(),
             false => vec![point.batch],
         }
@@ -281,7 +281,7 @@ impl Search {
 
     /// The numbers of voters, and whether they forward the updates in any case. They can only if their links are the better ones.
     fn roles(&self, point: Point, _: &[Combine]) -> Vec<Point> {
-        let Circumstances { peers, lines, .. } = self.crowd.around;
+        let Circumstances { peers, lines, .. } = self.space.around;
         let [voter, contributor] =
             [lines.voter, lines.contributor].map(|line| line.up.limit().unwrap_or(u64::MAX));
         let is_encoded = point.combine.encoding().is_some();
@@ -305,12 +305,12 @@ impl Search {
 
     /// The session at the shortest period that the links allow, or at a longer one while that is better.
     fn with_best_period(&self, point: Point) -> Choice {
-        if !self.crowd.period {
+        if !self.space.period {
             return self.estimate(point, self.given.method.period());
         }
         // The samples of a period and of its overrun must fit into a lease.
         let longest = StreamingDiLoCo::MAX_STEPS.min(u32::MAX / (OVERRUN + 2) / point.batch);
-        let least = (self.least_seconds() * self.crowd.around.steps_per_second) as u32;
+        let least = (self.least_seconds() * self.space.around.steps_per_second) as u32;
         let (shortest, longest) = match self.recipe {
             Recipe::Scratch => (1, longest),
             Recipe::Preset => (self.given.method.period(), LONGEST_PRESET),
@@ -320,7 +320,7 @@ impl Search {
         loop {
             let choice = self.estimate(point, period);
             // No period is long enough to end the time for which copies block training.
-            let blocked = if self.crowd.counts_optimizer { blocked_seconds(&choice.manifest) } else { 0.0 };
+            let blocked = if self.space.counts_optimizer { blocked_seconds(&choice.manifest) } else { 0.0 };
             let needed =
                 ((choice.plan.pace.period - blocked) * choice.around.steps_per_second).round() as u32;
             if needed > period && period < longest && choice.manifest.trains_during_exchanges() {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
-use super::crowd::Planned;
+use super::distributed::Planned;
 use super::single::Offsets;
 use crate::random::Random;
 use crate::scenario::Scenario;
@@ -19,12 +19,12 @@ pub(super) const HOME_KILOBITS: [f64; 2] = [20_000.0, 100_000.0];
 /// The text is sampled in blocks of this many bytes.
 const BLOCK: u64 = 4096;
 
-/// A model and a text, on which a crowd is compared with one machine.
+/// A model and a text, on which several peers are compared with one machine.
 pub(super) trait Task: Sync {
-    /// The tokens on which a crowd trains.
+    /// The tokens on which the peers train.
     fn tokens(&self) -> u64;
 
-    /// The machines that so many peers must be worth.
+    /// The speedup that so many peers must reach.
     fn goals(&self) -> &'static [(usize, f64)];
 
     /// The most windows in a validation.
@@ -36,8 +36,14 @@ pub(super) trait Task: Sync {
     /// One machine that trains with these settings for the time of this many tokens.
     fn alone(&self, tokens: u64, offsets: Offsets, seed: u64) -> Result<Setup, String>;
 
-    /// A crowd with the `values` of `--set`. In fine-tuning, it gets the learning rate of one machine's `tuned` settings.
-    fn crowd(&self, peers: usize, tuned: Offsets, values: &[String], seed: u64) -> Result<Planned, String>;
+    /// A distributed run with the `values` of `--set`. In fine-tuning, it gets the learning rate of one machine's `tuned` settings.
+    fn distributed(
+        &self,
+        peers: usize,
+        tuned: Offsets,
+        values: &[String],
+        seed: u64,
+    ) -> Result<Planned, String>;
 }
 
 /// The speeds of unequal members as shares of the fastest one's, the creator's first. It is empty if all are equal.
@@ -58,7 +64,7 @@ impl Members {
         if self.are_equal() { 1.0 } else { self.0.iter().sum::<f64>() / self.0.len() as f64 }
     }
 
-    /// The number and the speed of each group of a crowd of this many `peers`. The creator is the first group.
+    /// The number and the speed of each group of this many `peers`. The creator is the first group.
     pub(super) fn groups(&self, peers: usize) -> Vec<(usize, f64)> {
         if self.are_equal() {
             vec![(1, 1.0), (peers - 1, 1.0)]

@@ -5,8 +5,8 @@ use driftless_protocol::method::{Combine, Method, TernLoCo};
 use driftless_protocol::planner::{Circumstances, Peers, has_fast_voters};
 
 use super::search::{FULL_MESH, OVERRUN, Point};
-use super::worth::Workload;
-use super::{Choice, Recipe, Search, Worth, fine_tuning, muon_tokens, short_rounds, training};
+use super::speedup::Workload;
+use super::{Choice, Recipe, Search, Speedup, fine_tuning, muon_tokens, short_rounds, training};
 use crate::{external, seats};
 
 /// A piece of a result takes at least this many latencies to upload, since each costs messages and a disk write.
@@ -15,8 +15,8 @@ const PIECE_LATENCIES: f64 = 1.0;
 impl Search {
     /// The session with these settings.
     pub(super) fn estimate(&self, point: Point, period: u32) -> Choice {
-        let peers = Peers { voters: point.voters, ..self.crowd.around.peers };
-        self.at_its_batch(self.manifest(point, period), Circumstances { peers, ..self.crowd.around })
+        let peers = Peers { voters: point.voters, ..self.space.around.peers };
+        self.at_its_batch(self.manifest(point, period), Circumstances { peers, ..self.space.around })
     }
 
     /// The estimates for a manifest of this search, with peers whose speed is that at the given manifest's batch size.
@@ -39,26 +39,26 @@ impl Search {
             all - contributors
         };
         let peers = Peers { contributors, voters, followers: followers + waiting };
-        let mut plan = (self.crowd.plan)(&manifest, &Circumstances { peers, ..around });
+        let mut plan = (self.space.plan)(&manifest, &Circumstances { peers, ..around });
         if manifest.features().timed_rounds.is_some() && self.has_short_rounds(&manifest, &plan) {
-            plan = (self.crowd.plan)(
+            plan = (self.space.plan)(
                 &manifest,
                 &short_rounds::with_idle_links(Circumstances { peers, ..around }),
             );
         }
         let is_pretrained = self.recipe == Recipe::Pretrained;
         let workload = Workload { overhead: self.overhead(), spread: self.spread, is_pretrained };
-        Choice { worth: Worth::of(&manifest, &around, &plan, workload), manifest, around, plan }
+        Choice { speedup: Speedup::of(&manifest, &around, &plan, workload), manifest, around, plan }
     }
 
     fn overhead(&self) -> f64 {
-        let has_muon = self.crowd.counts_optimizer && self.recipe == Recipe::Scratch;
+        let has_muon = self.space.counts_optimizer && self.recipe == Recipe::Scratch;
         if has_muon { muon_tokens(&self.given.model) } else { 0.0 }
     }
 
     fn manifest(&self, point: Point, period: u32) -> Manifest {
         let Point { selected, voters, batch, codec, combine, forwarding, fragments } = point;
-        let (around, mut manifest) = (&self.crowd.around, self.given.clone());
+        let (around, mut manifest) = (&self.space.around, self.given.clone());
         if matches!(self.recipe, Recipe::Scratch | Recipe::Pretrained) {
             let is_strict = matches!(manifest.method, Method::TernLoCo(TernLoCo { overrun: 0, .. }));
             manifest.method = super::method(&manifest.method, selected, if is_strict { 0 } else { OVERRUN });
@@ -75,7 +75,7 @@ impl Search {
         manifest.max_contributors = if has_reserves { selected } else { selected.max(FULL_MESH) } as u16;
         manifest.slowest_link = self.admitted_link(manifest.slowest_link);
         if let Combine::EncodedMean(encoding) = &mut manifest.combine
-            && self.crowd.aggregation
+            && self.space.aggregation
         {
             let rate = around.lines.contributor.up.limit().unwrap_or(u64::MAX) as f64;
             let smallest = (PIECE_LATENCIES * rate * around.latency.0 as f64 / 1e6).clamp(1.0, 32_768.0);
@@ -83,7 +83,7 @@ impl Search {
                 encoding.codec.encoded_len((manifest.model.parameters() / u64::from(fragments)) as usize);
             encoding.pieces = (bytes as f64 / smallest).clamp(1.0, encoding.pieces.into()) as u8;
         }
-        let fewest = self.seats.first().copied().filter(|_| self.is_for_any_crowd);
+        let fewest = self.seats.first().copied().filter(|_| self.is_for_any_count);
         seats::arrange(&mut manifest, (voters < around.peers.voters).then_some(voters).or(fewest));
         // Fast voters forward the updates by themselves, and stop when they are replaced by slow ones.
         let is_automatic =
@@ -101,11 +101,11 @@ impl Search {
         let manifest = &mut choice.manifest;
         match self.recipe {
             Recipe::Scratch => {
-                training::set_training(manifest, choice.worth.rounds * f64::from(steps));
+                training::set_training(manifest, choice.speedup.rounds * f64::from(steps));
                 manifest.tuned_for = Some(peers as u16);
                 match is_short {
                     true => short_rounds::adjust(manifest),
-                    false => training::adjust_to_crowd(manifest, peers, steps),
+                    false => training::adjust_to_peers(manifest, peers, steps),
                 }
             }
             Recipe::Pretrained => fine_tuning::set_training(manifest, steps),

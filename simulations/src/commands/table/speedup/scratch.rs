@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
-use driftless_presets::crowd::{Worth, muon_tokens, set_training};
+use driftless_presets::planning::{Speedup, muon_tokens, set_training};
 use driftless_presets::settings::Settings;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
 use driftless_protocol::basics::rate::Rate;
@@ -12,7 +12,7 @@ use driftless_protocol::model::Model;
 use driftless_protocol::planner::Line;
 use tempfile::NamedTempFile;
 
-use super::crowd::Planned;
+use super::distributed::Planned;
 use super::single::{COOLDOWNS, Offsets, RATE_FACTOR};
 use super::task::{HOME_KILOBITS, Members, Task, sample, with_values};
 use crate::commands::CommandError;
@@ -20,12 +20,12 @@ use crate::real_costs::step_tokens;
 use crate::scenario::Scenario;
 use crate::setup::Setup;
 
-/// The machines that so many peers must be worth.
+/// The speedup that so many peers must reach.
 const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 18.0)];
 /// The same with at least four fast lines, and with a tenth of the bandwidth.
 const FAST_GOALS: [(usize, f64); 1] = [(64, 24.0)];
 const THIN_GOALS: [(usize, f64); 2] = [(16, 5.0), (64, 5.0)];
-/// The machines that so many peers must be worth at a real speed.
+/// The speedup that so many peers must reach at a real speed.
 const REAL_GOALS: [(usize, f64); 1] = [(1, 0.9)];
 /// One machine's search starts from the batch size that gives about this many steps.
 const STEPS: f64 = 2000.0;
@@ -58,7 +58,7 @@ pub(super) struct Scratch {
     members: Members,
 }
 
-/// How the crowd's links differ from those of homes.
+/// How the peers' links differ from those of homes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Links {
     /// Every link has this share of its usual bandwidth.
@@ -113,7 +113,7 @@ impl Scratch {
             ));
         }
         let tokens = TOKENS_PER_PARAMETER * model.parameters();
-        // A tenth is held out, and a rough crowd trains on more than is counted.
+        // A tenth is held out, and unreliable peers train on more than is counted.
         let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
         // A scenario's peers and links have lower limits.
         let speed = real.map_or((SPEED * model.parameters() as f64).max(1.0), |real| real.speed);
@@ -190,7 +190,7 @@ impl Scratch {
         groups.map(|(count, role, is_fast)| self.group(count, role, 1.0, is_fast, "")).concat()
     }
 
-    /// Speeds from 0.4 to 1.6, failures, and a late half. `rounds` are those of an even crowd.
+    /// Speeds from 0.4 to 1.6, failures, and a late half. `rounds` are those of equal peers.
     fn rough(&self, peers: usize, rounds: f64) -> String {
         // The late half makes the run a seventh longer.
         let seconds = self.tokens as f64 / self.speed / peers as f64 * 8.0 / 7.0;
@@ -214,11 +214,11 @@ impl Scratch {
     }
 
     /// The planner's estimate for its session, on the links that the voters turn out to have.
-    fn estimate(&self, settings: &Settings) -> Option<Worth> {
+    fn estimate(&self, settings: &Settings) -> Option<Speedup> {
         let is_fast = self.links.fast >= settings.around.peers.voters as usize;
         let [up, down] =
             self.kilobits(is_fast).map(|kilobits| Rate::bytes_per_second((125.0 * kilobits) as u64));
-        settings.worth_with_voters_on(Line { up, down })
+        settings.speedup_with_voters_on(Line { up, down })
     }
 }
 
@@ -241,7 +241,7 @@ impl Task for Scratch {
     }
 
     fn search(&self) -> (Offsets, Range<usize>) {
-        // At a real speed, the crowd has the default momentum too.
+        // At a real speed, the peers have the default momentum too.
         ([-1, 0, -1, 2, 0], if self.real.is_some() { 0..4 } else { 0..5 })
     }
 
@@ -275,7 +275,7 @@ impl Task for Scratch {
         Ok(setup)
     }
 
-    fn crowd(&self, peers: usize, _: Offsets, values: &[String], seed: u64) -> Result<Planned, String> {
+    fn distributed(&self, peers: usize, _: Offsets, values: &[String], seed: u64) -> Result<Planned, String> {
         let plan_of = |groups: String| {
             self.scenario(self.tokens, seed, &groups, values)?
                 .plan_with_choices()
@@ -283,12 +283,12 @@ impl Task for Scratch {
         };
         let (mut plan, mut chosen) = plan_of(self.even(peers))?;
         if self.is_rough {
-            let worth = chosen.settings.and_then(|settings| settings.worth);
-            (plan, chosen) = plan_of(self.rough(peers, worth.map_or(200.0, |worth| worth.rounds)))?;
+            let speedup = chosen.settings.and_then(|settings| settings.speedup);
+            (plan, chosen) = plan_of(self.rough(peers, speedup.map_or(200.0, |speedup| speedup.rounds)))?;
         }
         // A plain `new` estimates other peers than these.
         let settings = chosen.settings.filter(|_| self.real.is_none() && self.members.are_equal());
-        let estimate = settings.and_then(|settings| self.estimate(&settings)).map(|worth| worth.machines);
+        let estimate = settings.and_then(|settings| self.estimate(&settings)).map(|speedup| speedup.machines);
         let speed = self
             .real
             .map_or(String::new(), |real| format!(" at {} tokens/s, spread {}", real.speed, real.spread));

@@ -11,9 +11,9 @@ use crate::offline::OfflineError;
 use crate::offline::verify::{Followed, follow};
 use crate::store::SessionFolder;
 
-/// The statistics of one site (silo).
+/// The statistics of one site.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Silo {
+pub struct SiteStatistics {
     /// Updates that it delivered.
     pub updates: u64,
     /// Local steps in them.
@@ -32,7 +32,7 @@ pub struct Silo {
     delivered_at: Option<f64>,
 }
 
-impl Silo {
+impl SiteStatistics {
     /// The share of its time in which it waited.
     pub fn idle(&self) -> f64 {
         let all = self.trained + self.waited;
@@ -44,39 +44,42 @@ impl Silo {
 ///
 /// # Errors
 /// The folder cannot be read.
-pub fn silos(folder: &SessionFolder, charter: &Charter) -> Result<BTreeMap<PeerKey, Silo>, OfflineError> {
-    let mut silos = BTreeMap::new();
+pub fn read(
+    folder: &SessionFolder,
+    charter: &Charter,
+) -> Result<BTreeMap<PeerKey, SiteStatistics>, OfflineError> {
+    let mut sites = BTreeMap::new();
     let mut problems = Vec::new();
-    follow(folder, charter, &mut problems, &mut |followed| observe(&mut silos, followed))?;
-    Ok(silos)
+    follow(folder, charter, &mut problems, &mut |followed| observe(&mut sites, followed))?;
+    Ok(sites)
 }
 
-fn observe(silos: &mut BTreeMap<PeerKey, Silo>, followed: &Followed) {
+fn observe(sites: &mut BTreeMap<PeerKey, SiteStatistics>, followed: &Followed) {
     let known = |control: Option<&Coordination>| control.cloned();
     let before = followed.before.as_ref().and_then(|control| known(control.coordination()));
     let after = followed.plan.as_ref().and_then(|plan| known(plan.control.coordination()));
     let (Some(before), Some(after)) = (before, after) else { return };
     let block = &followed.read.block.block;
     for arrival in block.arrivals() {
-        let silo = silos.entry(arrival.update.by).or_default();
+        let site = sites.entry(arrival.update.by).or_default();
         let at = seconds(arrival.at);
-        silo.updates += 1;
-        silo.steps += u64::from(arrival.update.content.work.steps);
-        silo.trained += before.schedule.client(&arrival.update.by).map_or(0.0, |client| at - client.start);
-        silo.delivered_at = Some(at);
+        site.updates += 1;
+        site.steps += u64::from(arrival.update.content.work.steps);
+        site.trained += before.schedule.client(&arrival.update.by).map_or(0.0, |client| at - client.start);
+        site.delivered_at = Some(at);
     }
     for merged in block.merged() {
-        let silo = silos.entry(merged.member).or_default();
-        let mean = |mean: f64, value: f64| mean + (value - mean) / (silo.merged + 1) as f64;
+        let site = sites.entry(merged.member).or_default();
+        let mean = |mean: f64, value: f64| mean + (value - mean) / (site.merged + 1) as f64;
         let staleness = (after.schedule.version - 1).saturating_sub(merged.base) as f64;
-        (silo.staleness, silo.weight) =
-            (mean(silo.staleness, staleness), mean(silo.weight, f32::from_bits(merged.rate).into()));
-        silo.merged += 1;
+        (site.staleness, site.weight) =
+            (mean(site.staleness, staleness), mean(site.weight, f32::from_bits(merged.rate).into()));
+        site.merged += 1;
     }
     for client in &after.schedule.clients {
-        let Some(silo) = silos.get_mut(&client.key) else { continue };
-        if let Some(delivered) = silo.delivered_at.take_if(|delivered| client.start >= *delivered) {
-            silo.waited += client.start - delivered;
+        let Some(site) = sites.get_mut(&client.key) else { continue };
+        if let Some(delivered) = site.delivered_at.take_if(|delivered| client.start >= *delivered) {
+            site.waited += client.start - delivered;
         }
     }
 }
@@ -85,13 +88,13 @@ fn observe(silos: &mut BTreeMap<PeerKey, Silo>, followed: &Followed) {
 pub const HEAD: [&str; 6] = ["updates", "steps", "trained", "waited", "stale", "weight"];
 
 /// A site's cells under [`HEAD`].
-pub fn cells(silo: &Silo) -> [String; 6] {
-    let Silo { updates, steps, trained, staleness, weight, .. } = silo;
+pub fn cells(site: &SiteStatistics) -> [String; 6] {
+    let SiteStatistics { updates, steps, trained, staleness, weight, .. } = site;
     [
         updates.to_string(),
         steps.to_string(),
         format!("{trained:.0} s"),
-        format!("{:.0}%", 100.0 * silo.idle()),
+        format!("{:.0}%", 100.0 * site.idle()),
         format!("{staleness:.1}"),
         format!("{weight:.3}"),
     ]

@@ -27,7 +27,7 @@ impl Search {
             Line { up: at_least_fast(around.lines.voter.up), down: at_least_fast(around.lines.voter.down) };
         let around = Circumstances { lines: ByRole { voter, ..around.lines }, ..*around };
         let time = usual.features().timed_rounds?.time;
-        if !self.crowd.aggregation || !self.has_open_codec || !has_fast_voters(usual, &around) {
+        if !self.space.aggregation || !self.has_open_codec || !has_fast_voters(usual, &around) {
             return None;
         }
         let is_finer = |bytes: &u16| ternary(*bytes).encoded_len(4096) > usual.method.usual_bytes(4096);
@@ -38,9 +38,9 @@ impl Search {
         });
         let choices = options
             .map(|fast| (fast, self.evaluate(Manifest { fast_rounds: Some(fast), ..usual.clone() }, around)));
-        let least = LEAST_GAIN * self.evaluate(usual.clone(), around).worth.machines;
+        let least = LEAST_GAIN * self.evaluate(usual.clone(), around).speedup.machines;
         choices
             .max_by(|(_, a), (_, b)| self.merit(a).total_cmp(&self.merit(b)))
-            .filter(|(_, best)| best.worth.machines >= least)
+            .filter(|(_, best)| best.speedup.machines >= least)
     }
 }

@@ -20,7 +20,7 @@ NEW = "new plays --data=text.txt --seed=1"
 # Two cores can give four nodes this many tokens a second each.
 SPEED = 2000
 ONE_WAY_SECONDS, LATE_SECONDS = 0.05, 10
-# The single machine is best with this batch size. The crowd's loss should lie between those of its two runs.
+# The single machine is best with this batch size. The peers' loss should lie between those of its two runs.
 BATCH, TOKENS = 16, (2_000_000, 3_000_000)
 # The runs have the single machine's seed, and differ because the timing of real processes does.
 RUNS = 3
@@ -83,7 +83,7 @@ def one_run(single_losses: list[float]) -> Findings:
     yield from (Figure("loss", loss), Figure("seconds", seconds), Figure("worth", tokens / SPEED / seconds))
 
 
-def crowd() -> Findings:
+def four_peers() -> Findings:
     """The median of each figure over several runs, against the recorded losses of the single machine."""
     single = long_record.read().get(f"readme/alone-{BATCH}")
     if not single or single.failures:
