@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 from urllib.parse import parse_qs, unquote, urlparse
 
 ROOT = Path(__file__).resolve().parent.parent
-LAYOUTS = json.loads((ROOT / "tables/src/tests/data/hub-layouts.json").read_text())
+LAYOUTS = json.loads((ROOT / "crates/datasets/src/tests/data/hub-layouts.json").read_text())
 COMMIT = "a" * 40
 PAGE = 2
 SPLITS = ("train", "validation")
@@ -102,7 +102,7 @@ def read_by_datasets(name):
 
 
 def read_by_driftless(name, home):
-    model = ROOT / "tables/src/preparation/tests/data/model"
+    model = ROOT / "crates/datasets/src/preparation/tests/data/model"
     command = ["driftless", f"--dir={home}/node", "--json", "preview", f"--from={model}", f"--data={name}"]
 
     def samples(*options):

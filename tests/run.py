@@ -132,7 +132,8 @@ def main() -> None:
         parser.error("quick takes no arguments")
     if mode == "run" and not words:
         parser.error("run needs a command, such as `driftless --help`")
-    crates = sorted(manifest.parent.name for manifest in ROOT.glob("*/Cargo.toml") if manifest.parent.name != "fuzz")
+    manifests = [*ROOT.glob("*/Cargo.toml"), *ROOT.glob("crates/*/Cargo.toml")]
+    crates = sorted({str(manifest.parent.relative_to(ROOT)) for manifest in manifests} - {"fuzz"})
     if mode == "unit" and not (words and words[0].rstrip("/") in crates):
         parser.error(f"unit needs the folder of a crate: {', '.join(crates)}")
 

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| driftless_tables::fuzz::indexes(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| driftless_datasets::fuzz::indexes(data));

@@ -49,7 +49,7 @@ pub(crate) enum CommandError {
     Data(#[from] driftless_compute::DataError),
     /// An invalid table.
     #[error(transparent)]
-    Table(#[from] driftless_tables::TableError),
+    Table(#[from] driftless_datasets::TableError),
     /// An invalid Hugging Face folder.
     #[error(transparent)]
     HuggingFace(#[from] driftless_compute::huggingface::HuggingFaceError),

@@ -6,10 +6,10 @@
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
+use driftless_engine_config::LearningRates;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::Time;
-use driftless_shapes::LearningRates;
 
 use crate::scenario::Plan;
 use crate::search::{Draw, trace};

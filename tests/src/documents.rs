@@ -55,7 +55,9 @@ fn every_document_is_linked_and_every_link_and_path_is_there() {
         }
         for quoted in text.split('`').skip(1).step_by(2).filter(|quoted| !quoted.contains([' ', '*'])) {
             let is_crate = |first| first != ".." && root().join(first).join("src").is_dir();
-            let is_ours = quoted.split_once('/').is_some_and(|(first, _)| first == "docs" || is_crate(first));
+            let is_ours = quoted
+                .split_once('/')
+                .is_some_and(|(first, _)| ["docs", "crates"].contains(&first) || is_crate(first));
             assert!(!is_ours || root().join(quoted).exists(), "{name}: {quoted}");
         }
     }

@@ -8,8 +8,12 @@ fn targets_and_bodies_match() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
     let (manifest, mut bodies) = (read("fuzz/Cargo.toml"), 0);
-    let members =
-        [("protocol", "protocol"), ("network", "network"), ("tables", "tables"), ("simulations", "sim")];
+    let members = [
+        ("protocol", "protocol"),
+        ("crates/network", "network"),
+        ("crates/datasets", "datasets"),
+        ("simulations", "sim"),
+    ];
     for (folder, member) in members {
         for line in read(&format!("{folder}/src/fuzz.rs")).lines() {
             let Some(name) = line.strip_prefix("pub fn ") else { continue };

@@ -223,7 +223,7 @@ fn code_in(member: &str, folder: &str) -> Vec<(String, String)> {
 fn a_layer_of_the_protocol_uses_only_those_below_it() {
     for (floor, room) in ROOMS.iter().enumerate() {
         for (file, code) in code_of(room) {
-            for path in code.replace("pub use crate::released", "").split("crate::").skip(1) {
+            for path in code.split("crate::").skip(1) {
                 let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
                 assert!(ROOMS[..=floor].contains(&used), "{file} uses crate::{used}");
             }
@@ -232,8 +232,8 @@ fn a_layer_of_the_protocol_uses_only_those_below_it() {
 }
 
 /// What every part of a session may use, from the bottom up.
-const SESSION_BASE: [&str; 7] =
-    ["message", "machines", "event.rs", "extended.rs", "ground.rs", "context.rs", "readiness.rs"];
+const SESSION_BASE: [&str; 6] =
+    ["message", "machines", "event.rs", "ground.rs", "context.rs", "readiness.rs"];
 /// The parts of a session, from the bottom up.
 const SESSION_PARTS: [&str; 7] =
     ["collect", "contribute", "one_byte", "decide", "follow", "participation", "restart"];
@@ -265,7 +265,7 @@ fn no_part_of_a_session_is_given_the_whole() {
 
 /// The modules of the runtime and of the node, each from the bottom up.
 const LAYERS: [(&str, &[&str]); 2] = [
-    ("runtime", &["text.rs", "store", "privacy", "engine", "session", "offline"]),
+    ("crates/runtime", &["text.rs", "store", "privacy", "engine", "session", "offline"]),
     ("node", &["error.rs", "terminal", "pytorch", "inference", "states", "creation", "daemon", "cli", "api"]),
 ];
 
@@ -281,8 +281,7 @@ fn a_module_of_the_node_or_its_runtime_uses_only_those_below_it() {
         // The error of a command can hold that of any module.
         for (at, layer) in layers.iter().enumerate().filter(|(_, layer)| **layer != "error.rs") {
             for (file, code) in code_in(member, layer) {
-                // Hidden re-exports only keep the paths of earlier releases.
-                for path in code.replace("#[doc(hidden)]pub use crate::", "").split("crate::").skip(1) {
+                for path in code.split("crate::").skip(1) {
                     let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
                     assert!(!used.is_empty(), "{file}: import each module of the crate on a line of its own");
                     assert!(!names[at + 1..].contains(&used), "{member}: {file} uses crate::{used}");
@@ -294,7 +293,7 @@ fn a_module_of_the_node_or_its_runtime_uses_only_those_below_it() {
 
 #[test]
 fn no_real_node_can_replace_the_outer_step() {
-    for member in ["node", "runtime", "script", "presets"] {
+    for member in ["node", "crates/runtime", "crates/external-trainer", "crates/presets"] {
         for (file, code) in code_in(member, ".") {
             assert!(!code.contains("replace_outer_step"), "{member}: {file}");
         }

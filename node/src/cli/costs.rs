@@ -20,13 +20,13 @@ use crate::daemon::settings::Config;
 use crate::error::CommandError;
 use crate::pytorch::Choice;
 use crate::terminal::output::duration;
+use driftless_datasets::preparation::sharding::is_sharded;
 use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::budget::{Budget, node_bytes};
 use driftless_runtime::engine::memory;
 use driftless_runtime::session::driver::SHARD_CACHE;
 use driftless_runtime::store::Folder;
 use driftless_runtime::store::size::folder_size;
-use driftless_tables::preparation::sharding::is_sharded;
 
 const DAY: f64 = 86_400.0;
 /// A download, and a day's traffic or the disk space, are large from these sizes on.

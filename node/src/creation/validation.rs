@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use driftless_datasets::preparation::Dataset;
 use driftless_protocol::agreed::manifest::HeldOut;
-use driftless_tables::preparation::Dataset;
 
 use crate::error::CommandError;
 

@@ -8,9 +8,9 @@ use driftless_compute::{
     CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions, Example,
     TrainError, Trainer,
 };
+use driftless_engine_config::{LearningRates, optimizer_of, shape_of, trained_shape_of};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
-use driftless_shapes::{LearningRates, optimizer_of, shape_of, trained_shape_of};
 
 use super::task::{PeerTask, Weights};
 use crate::random::Random;

@@ -15,7 +15,7 @@ use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Eva
 
 pub use cost::{CostEngine, CostModel, LossCurve, Nominal};
 pub use cpu::CpuEngine;
-pub use driftless_shapes::shape_of;
+pub use driftless_engine_config::shape_of;
 pub use stand_in::{Landscape, StandIn};
 #[doc(hidden)]
 pub use task::PeerTask;

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use driftless_compute::{Corpus, Data, DataError, Shape, Tokenizer};
+use driftless_datasets::{Reading, Repeats};
 use driftless_presets::{parameters, tables};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Schema;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
-use driftless_tables::{Reading, Repeats};
 use tempfile::TempDir;
 
 use super::shared_data::SharedData;

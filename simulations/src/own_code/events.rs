@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use driftless_external_trainer::metrics::Reports;
+use driftless_external_trainer::{Batches, ScriptEngine};
 use driftless_protocol::agreed::block::{Block, Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Work, WorkDone, Worker};
 use driftless_protocol::session::event::Input;
 use driftless_protocol::{Hash, PeerKey};
-use driftless_script::metrics::Reports;
-use driftless_script::{Batches, ScriptEngine};
 use tempfile::TempDir;
 
 use super::compressor::Compression;

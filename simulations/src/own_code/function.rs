@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Instant;
 
+use driftless_external_trainer::TensorTable;
 use driftless_protocol::agreed::charter::Charter;
-use driftless_script::TensorTable;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

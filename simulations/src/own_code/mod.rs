@@ -28,8 +28,8 @@ mod script;
 
 use std::sync::Arc;
 
+use driftless_external_trainer::ScriptEngine;
 use driftless_protocol::session::contribute::worker::{Engine, Work, WorkDone, Worker};
-use driftless_script::ScriptEngine;
 
 pub(crate) use compressor::Compressor;
 pub(crate) use events::OwnCode;

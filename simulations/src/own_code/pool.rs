@@ -1,13 +1,13 @@
 //! Pools the scripts' metrics with the node's rules. A report reaches all sites at once, and takes no bandwidth.
 
+use driftless_external_trainer::Validated;
+use driftless_external_trainer::metrics::{
+    Candidate, Candidates, Criterion, Metrics, Plateau, Reports, Verdict, height_of,
+};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::agreed::state::State;
-use driftless_script::Validated;
-use driftless_script::metrics::{
-    Candidate, Candidates, Criterion, Metrics, Plateau, Reports, Verdict, height_of,
-};
 
 /// The metrics of all sites with their own data, or of one peer with the shared dataset.
 pub(super) struct Pool {

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use driftless_external_trainer::metrics::{Metrics, Reports};
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::session::event::Ending;
-use driftless_script::metrics::{Metrics, Reports};
 use serde_json::{Value, json};
 
 use super::launcher::{shown, tail};

@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use driftless_external_trainer::metrics::Metrics;
+use driftless_external_trainer::{Description, ScriptPort, model_file};
 use driftless_presets::parameters;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::session::event::Input;
-use driftless_script::metrics::Metrics;
-use driftless_script::{Description, ScriptPort, model_file};
 use serde_json::json;
 
 use super::Script;

@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use driftless_external_trainer::{TensorTable, model_file};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_script::{TensorTable, model_file};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
 use driftless_compute::{Shape, Tokenizer};
+use driftless_datasets::{Dialect, Reading, onnx};
 use driftless_presets::{export, parameters};
-use driftless_tables::{Dialect, Reading, onnx};
 use serde_json::json;
 
 use crate::engine::task::Source;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use driftless_compute::huggingface::{self, Companions};
 use driftless_compute::{Adapters, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
+use driftless_datasets::texts::{self, Forms};
+use driftless_datasets::{Described, Reading, SchemaOptions, TableError, column_values, describe, quantiles};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_presets::presets::preset_of;
 use driftless_presets::tables::{self, Wanted};
@@ -17,8 +19,6 @@ use driftless_protocol::agreed::manifest::{
     self, Admission, DataFile, Manifest, Origin, Preset, Rows, Schema, SiteSettings, Weight,
 };
 use driftless_protocol::model::Model;
-use driftless_tables::texts::{self, Forms};
-use driftless_tables::{Described, Reading, SchemaOptions, TableError, column_values, describe, quantiles};
 
 use super::split::Split;
 use super::{Scenario, ScenarioError, wrong};
@@ -165,7 +165,7 @@ fn add_bins(schema: &mut Schema, files: &[PathBuf], rows: u64) -> Result<(), Tab
             Some((column.name.clone(), quantiles(values, column.holds.scale()?)))
         });
     let numeric: BTreeMap<_, _> = numeric.collect();
-    driftless_tables::add_bins(schema, rows, |name| {
+    driftless_datasets::add_bins(schema, rows, |name| {
         numeric[name].iter().map(|value| (*value, 1.0)).collect()
     });
     Ok(())

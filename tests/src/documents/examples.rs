@@ -45,7 +45,8 @@ impl Reader {
         std::fs::write(at("plays.txt"), &TINY_SHAKESPEARE[..200_000]).unwrap();
         std::fs::write(at("other.txt"), &TINY_SHAKESPEARE[200_000..204_000]).unwrap();
         std::fs::write(at("chats.jsonl"), chats(600)).unwrap();
-        std::fs::copy(root().join("tables/src/tests/data/patients.xlsx"), at("patients.xlsx")).unwrap();
+        std::fs::copy(root().join("crates/datasets/src/tests/data/patients.xlsx"), at("patients.xlsx"))
+            .unwrap();
         let row = |at: usize| {
             format!(
                 "{},{},5.1,{},2024-03-15,{}\n",

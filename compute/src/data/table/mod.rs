@@ -1,5 +1,5 @@
 //! The simple reader for numeric tables without a schema: CSV, LIBSVM and IDX files, optionally compressed with gzip.
-//! Tables with a schema are read by `driftless-tables`.
+//! Tables with a schema are read by `driftless-datasets`.
 //!
 //! The format is detected from the content, and several files form one table in the given order. By default the rows
 //! are shuffled once with a constant seed, and the first floor(4 n / 5) are the training set. Runs with different

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::{Batch, Corpus, Data, evaluate};
+use driftless_datasets::{Reading, Sheet};
 use driftless_protocol::agreed::manifest::Gaps;
 use driftless_protocol::agreed::state::State;
-use driftless_tables::{Reading, Sheet};
 use serde_json::json;
 
 use super::{EarlierFlags, StateArgument};
@@ -18,6 +18,8 @@ use crate::inference::require_validation_set;
 use crate::states::earlier::state_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_datasets::preparation::{Dataset, Prepared};
+use driftless_datasets::preparation::{Reads, load_tokenizer};
 use driftless_runtime::engine::data::data_in;
 use driftless_runtime::engine::predictor::Predictor;
 use driftless_runtime::engine::quality::Quality;
@@ -27,8 +29,6 @@ use driftless_runtime::engine::uncertainty::Uncertainty;
 use driftless_runtime::engine::validator::{Measured, train_alone};
 use driftless_runtime::offline::{self, Offline};
 use driftless_runtime::session::node::NodeError;
-use driftless_tables::preparation::{Dataset, Prepared};
-use driftless_tables::preparation::{Reads, load_tokenizer};
 
 /// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
 /// own rows alone.
@@ -246,7 +246,7 @@ fn judge(
 ) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, options.threads, output)?;
     let reader = reader_of(offline, &options.data, settings, true, output)?;
-    let rows = driftless_tables::read(&options.data, &reader.schema, &reader.reading)?;
+    let rows = driftless_datasets::read(&options.data, &reader.schema, &reader.reading)?;
     if rows.labels.is_empty() {
         return Err(CommandError::Failed(
             "the files given with --data contain no rows to evaluate on".into(),

@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_datasets::{Cell, Encoder, Sheet};
 use driftless_output::{Inputs, OutputFile, Stream, printable, without_formula};
 use driftless_protocol::agreed::manifest::Target;
-use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
 use super::EarlierFlags;

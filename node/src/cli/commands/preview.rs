@@ -16,9 +16,9 @@ use crate::creation::validation;
 use crate::error::CommandError;
 use crate::inference::generation::end_token;
 use crate::terminal::output::Output;
-use driftless_tables::datasets::Split;
-use driftless_tables::preparation::Dataset;
-use driftless_tables::preparation::Reads;
+use driftless_datasets::datasets::Split;
+use driftless_datasets::preparation::Dataset;
+use driftless_datasets::preparation::Reads;
 
 /// The most characters that are shown of one span.
 const SHOWN: usize = 1200;

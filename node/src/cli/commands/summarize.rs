@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_datasets::{Described, LeftOut, SchemaOptions, Summary, describe, merge};
 use driftless_output::{Inputs, OutputFile};
 use driftless_protocol::agreed::manifest::{Gaps, Kind};
-use driftless_tables::{Described, LeftOut, SchemaOptions, Summary, describe, merge};
 use serde::Serialize;
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use driftless_compute::Example;
+use driftless_datasets::{Profile, Reading, Scaling, SchemaOptions, TableError, describe};
 use driftless_protocol::agreed::manifest::{Gaps, Manifest, Preset, Schema};
 use driftless_protocol::model::Model;
-use driftless_tables::{Profile, Reading, Scaling, SchemaOptions, TableError, describe};
 
 use super::Options;
 use super::setup::write;

@@ -21,10 +21,10 @@ use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::hints::quoted;
 use crate::terminal::output::Output;
+use driftless_datasets::preparation::{Reads, plain};
 use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::store::Folder;
-use driftless_tables::preparation::{Reads, plain};
 
 /// What a demo runs.
 #[derive(Debug, Clone)]

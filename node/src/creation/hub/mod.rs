@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use driftless_compute::huggingface;
+use driftless_datasets::datasets;
 use driftless_network::blobs::Traffic;
-use driftless_tables::datasets;
 
 use crate::error::CommandError;
 use crate::terminal::output::Output;

@@ -3,14 +3,14 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use driftless_datasets::TableError;
+use driftless_datasets::preparation::{Reads, load_tokenizer, plain, sharding};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Data, DataFile, EXTENSIBLE_RULES, Manifest, ManifestError};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
-use driftless_tables::TableError;
-use driftless_tables::preparation::{Reads, load_tokenizer, plain, sharding};
 use toml::{Table, Value};
 
 use super::schema::TableOptions;

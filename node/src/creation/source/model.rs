@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use driftless_datasets::preparation::{load_tokenizer, sharding};
 use driftless_presets::settings::{self, default_tokens};
 use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
-use driftless_tables::preparation::{load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights, add_copies};
 use super::texts::{self, TextOptions, Texts};

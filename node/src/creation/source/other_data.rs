@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use driftless_compute::huggingface;
+use driftless_datasets::preparation::{Prepared, Reads, load_tokenizer, sharding};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::model::{Model, TokenRowsShape};
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::offline::Offline;
-use driftless_tables::preparation::{Prepared, Reads, load_tokenizer, sharding};
 
 use super::texts::{self, Texts};
 use crate::creation::config;

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use driftless_compute::DataError;
+use driftless_datasets::preparation::{self, OtherSamples};
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Admission, Held, Manifest, PlannedLink};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::Line;
-use driftless_tables::preparation::{self, OtherSamples};
 
 use super::model::LASTING_RATE;
 use super::other_data;

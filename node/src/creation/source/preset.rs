@@ -1,8 +1,8 @@
 //! A session whose hyperparameters and schema are final already, as those of a demo are.
 
+use driftless_datasets::{Reading, Repeats};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Preset, Rows, Schema};
-use driftless_tables::{Reading, Repeats};
 
 use super::table;
 use crate::creation::config::{SessionConfig, list_data};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::agreed::manifest::text::explain;
-use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
-use driftless_tables::{
+use driftless_datasets::{
     Described, LeftOut, Profile, Reading, Scaling, SchemaOptions, column_values, describe,
 };
+use driftless_protocol::agreed::manifest::text::explain;
+use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use serde::de::DeserializeOwned;
 
 use crate::creation::tables::{self, MOMENTS, Wanted};
@@ -101,7 +101,7 @@ pub(super) fn schema(
         let quantiles = quantiles(data, &described.schema, &table.reading())?;
         let points =
             |name: &str| quantiles.get(name).into_iter().flatten().map(|value| (*value, 1.0)).collect();
-        driftless_tables::add_bins(&mut described.schema, described.rows, points);
+        driftless_datasets::add_bins(&mut described.schema, described.rows, points);
     }
     output.note(&format!(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
@@ -150,7 +150,7 @@ pub(crate) fn quantiles(
 ) -> Result<BTreeMap<String, Vec<f32>>, CommandError> {
     let columns = schema.columns.iter().zip(column_values(data, schema, reading)?);
     let all = columns.filter_map(|(column, values)| {
-        Some((column.name.clone(), driftless_tables::quantiles(values, column.holds.scale()?)))
+        Some((column.name.clone(), driftless_datasets::quantiles(values, column.holds.scale()?)))
     });
     Ok(all.filter(|(_, quantiles)| !quantiles.is_empty()).collect())
 }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
+use driftless_external_trainer::model_file::parse;
 use driftless_presets::{external, settings, sites};
 use driftless_protocol::agreed::manifest::{Data, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
-use driftless_script::model_file::parse;
 use safetensors::SafeTensors;
 
 use crate::creation::config::{Overrides, SessionConfig};

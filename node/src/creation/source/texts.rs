@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use driftless_compute::{DataError, LanguageShape};
+use driftless_datasets::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
 use driftless_protocol::agreed::manifest::HeldOut;
 use driftless_protocol::planner;
 use driftless_runtime::engine::memory;
-use driftless_tables::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights};
 use crate::creation::config::{self, SessionConfig, TermsError};

@@ -2,7 +2,7 @@
 //!
 //! A request is one JSON line with the fields of [`Question`], such as `{"v":1,"command":"status"}`. The reply is one JSON
 //! object per line, and the last has `"done":true`. A failure is `{"error":...,"done":true}`. After `attach` succeeds, the
-//! connection belongs to `driftless_script`.
+//! connection belongs to `driftless_external_trainer`.
 
 mod server;
 #[cfg(all(test, unix))]

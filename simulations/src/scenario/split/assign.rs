@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use driftless_compute::{Batch, Data};
-use driftless_tables::name_key;
+use driftless_datasets::name_key;
 
 use super::Split;
 use super::groups::{Groups, count_rows, open_at_column};

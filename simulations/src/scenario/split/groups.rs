@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::{Corpus, Table, shuffled_index};
-use driftless_tables::{Reading, Sheet, TableError, name_key};
+use driftless_datasets::{Reading, Sheet, TableError, name_key};
 
 /// The files or values that the samples belong to.
 pub(super) struct Groups {

@@ -1,7 +1,7 @@
 //! A linear model's coefficients in the units of the table's columns.
 
+use driftless_datasets::{LIMIT, Layer};
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Schema, Target};
-use driftless_tables::{LIMIT, Layer};
 use serde::Serialize;
 
 use super::model_card::{plain, significant};

@@ -1,7 +1,7 @@
 //! Exports an external model as one safetensors file.
 
+use driftless_external_trainer::model_file::{self, WEIGHTS, Written};
 use driftless_output::ModelFolder;
-use driftless_script::model_file::{self, WEIGHTS, Written};
 use serde_json::json;
 
 use super::Options;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use driftless_datasets::MIN_RECORDS;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::membership::{ControlPage, Noise};
-use driftless_tables::MIN_RECORDS;
 
 use driftless_runtime::offline::verify;
 use driftless_runtime::offline::{Offline, OfflineError};

@@ -1,8 +1,8 @@
 //! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
 use driftless_compute::Data;
+use driftless_datasets::{LIMIT, Layer, MIN_RECORDS, Reading, onnx, output_name};
 use driftless_protocol::agreed::manifest::Schema;
-use driftless_tables::{LIMIT, Layer, MIN_RECORDS, Reading, onnx, output_name};
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};

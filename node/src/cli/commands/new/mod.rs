@@ -8,8 +8,8 @@ mod table;
 
 use std::path::{Path, PathBuf};
 
+use driftless_datasets::TableError;
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_tables::TableError;
 
 use super::identity;
 use crate::creation::config::TermsError;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use driftless_datasets::{SchemaOptions, name_key};
 use driftless_protocol::agreed::manifest::{Data, Kind, Schema, Target, Weight};
-use driftless_tables::{SchemaOptions, name_key};
 
 use crate::cli::flags::GapsName;
 use crate::creation::source::schema::{TableOptions, read_toml};

@@ -1,0 +1,173 @@
+//! Reads a session's table as its rules and this site's own settings say.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use driftless_compute::{Data, DataError, Table};
+use driftless_datasets::{Profile, Reading, Repeats, TableError};
+use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::privacy::{Budget, Ledger, Unit};
+use crate::store::{SessionFolder, StoreError, plain};
+
+const FILE: &str = "table.toml";
+/// The bytes for a row's hash, position and group.
+const SPLIT_BYTES: u64 = 40;
+/// A joiner is told of a table that takes at least this many bytes of memory.
+const LARGE: u64 = 10_000_000;
+
+/// How a site reads its own files.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableSettings {
+    pub sheet: Option<String>,
+    /// Replaces the session's treatment of missing values.
+    pub missing: Option<Gaps>,
+    /// The session's name of each column that has another one in the files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, String>,
+    /// The values that have another name in the session, each as its column, the own value and the session's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mapped: Vec<[String; 3]>,
+}
+
+impl TableSettings {
+    /// How files are read for a new session.
+    pub fn reading(&self) -> Reading {
+        let mut reading =
+            Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() };
+        self.mapped.iter().for_each(|[column, own, value]| reading.map_value(column, own, value));
+        reading
+    }
+
+    pub fn read(folder: &SessionFolder) -> Result<TableSettings, StoreError> {
+        let path = folder.path().join(FILE);
+        let parsed = plain::read(&path, 1 << 23)
+            .and_then(|bytes| toml::from_slice(&bytes).map_err(std::io::Error::other));
+        match parsed {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(TableSettings::default()),
+            parsed => parsed.map_err(|error| StoreError::io(&path, error)),
+        }
+    }
+
+    /// The folder need not hold a session yet.
+    pub fn write(&self, folder: &SessionFolder) -> Result<(), StoreError> {
+        if TableSettings::read(folder).is_ok_and(|stored| stored == *self) {
+            return Ok(());
+        }
+        let failed = |error| StoreError::io(folder.path(), error);
+        driftless_platform::create_private_folder(folder.path()).map_err(failed)?;
+        folder.put(
+            FILE,
+            toml::to_string(self).map_err(|error| failed(std::io::Error::other(error)))?.as_bytes(),
+        )
+    }
+}
+
+/// Everything that decides how files become rows.
+#[derive(Debug, Clone)]
+pub struct TableReader {
+    pub schema: Schema,
+    pub reading: Reading,
+    pub seed: [u8; 32],
+    /// The delta of the budget, at a site with record-level privacy.
+    pub record_delta: Option<f64>,
+}
+
+impl TableReader {
+    /// The reader of any files with the session's columns, if it has a schema.
+    pub fn new(manifest: &Manifest, settings: &TableSettings) -> Option<TableReader> {
+        let schema = manifest.data.schema()?;
+        let schema = Schema { gaps: settings.missing.unwrap_or(schema.gaps), ..schema.clone() };
+        let reading = Reading { dialect: Reading::of(manifest, None).dialect, ..settings.reading() };
+        Some(TableReader { schema, reading, seed: manifest.seed, record_delta: None })
+    }
+
+    /// The reader of the session's shared table.
+    pub(crate) fn shared(manifest: &Manifest) -> Option<TableReader> {
+        TableReader::new(
+            manifest,
+            &TableSettings { sheet: manifest.data.sheet().map(str::to_owned), ..TableSettings::default() },
+        )
+    }
+
+    /// The reader of the table that this folder trains on.
+    pub fn of(manifest: &Manifest, folder: &SessionFolder) -> Result<Option<TableReader>, DataError> {
+        if !manifest.data.is_private() || manifest.data.schema().is_none() {
+            return Ok(TableReader::shared(manifest));
+        }
+        let settings = TableSettings::read(folder).map_err(|error| DataError::Other(Box::new(error)))?;
+        let ledger = Ledger::open(folder).map_err(|error| DataError::Other(Box::new(error)))?;
+        let record_delta = record_delta(ledger.map(|ledger| ledger.budget()));
+        Ok(TableReader::new(manifest, &settings).map(|reader| TableReader { record_delta, ..reader }))
+    }
+
+    /// The training and validation rows.
+    pub fn open(&self, files: &[PathBuf]) -> Result<Data, DataError> {
+        let repeats = if self.record_delta.is_some() { Repeats::Apart } else { Repeats::Together };
+        driftless_presets::tables::open(files, &self.schema, &self.reading, self.seed, repeats)
+    }
+
+    /// The bytes of memory that [`open`](Self::open) takes for so many rows. They are held twice while they are split.
+    pub fn memory(&self, rows: u64) -> u64 {
+        rows * (2 * size_of::<f32>() as u64 * (self.schema.inputs() as u64 + 1) + SPLIT_BYTES)
+    }
+
+    /// The number of records among the first validation `rows` of the `table` that was opened from these files.
+    pub fn validation_records(&self, files: &[PathBuf], table: &Table, rows: u64) -> Result<u64, TableError> {
+        if self.schema.group_column().is_none() {
+            return Ok(rows);
+        }
+        let profile = self.profile(files, true)?;
+        Ok(match rows < table.validation_rows() {
+            true => profile.records_in_validation_rows(self.seed, rows),
+            false => profile.records.saturating_sub(table.records() as u64),
+        })
+    }
+
+    pub fn profile(&self, files: &[PathBuf], needs_label: bool) -> Result<Profile<'_>, TableError> {
+        Profile::read(files, &self.schema, &self.reading, needs_label)
+    }
+
+    /// Checks a site's training rows. Returns their number, and what to tell the user.
+    pub fn check(&self, files: &[PathBuf]) -> Result<(u64, Vec<String>), TableError> {
+        let profile = self.profile(files, true)?;
+        let mut lines = [profile.notes(), profile.unused(), profile.warnings()].concat();
+        lines.extend(self.check_records(&profile, files)?);
+        if let memory @ LARGE.. = self.memory(profile.rows) {
+            lines.push(format!("note: this site's table takes another {} MB of memory", memory / 1_000_000));
+        }
+        if self.schema.balanced && self.record_delta.is_some() {
+            lines.push(
+                "note: this site does not oversample rare classes, because DP-SGD samples all records alike"
+                    .into(),
+            );
+        }
+        Ok((profile.rows, lines))
+    }
+
+    /// Checks that the groups and the delta suit the table. Returns a warning.
+    pub fn check_records(
+        &self,
+        profile: &Profile<'_>,
+        files: &[PathBuf],
+    ) -> Result<Option<String>, TableError> {
+        let Some(delta) = self.record_delta else { return Ok(profile.ungrouped()) };
+        files.iter().take(1).try_for_each(|file| profile.check_groups(file))?;
+        let records = profile.records;
+        Ok((delta * records as f64 >= 1.0).then(|| {
+            format!(
+                "warning: delta {delta:e} is not below one over this site's {records} records, so the guarantee would allow \
+                 some of them to be disclosed. A safe value is --privacy-delta 1e-{}",
+                records.ilog10() + 2
+            )
+        }))
+    }
+}
+
+/// The delta of a budget that protects records.
+pub fn record_delta(budget: Option<Budget>) -> Option<f64> {
+    budget.filter(|budget| budget.unit == Unit::Record).map(|budget| budget.terms.delta)
+}
