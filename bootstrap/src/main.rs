@@ -78,6 +78,7 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
     let folder = arguments.folder();
     let seed = identity::of(&folder)?;
     let config = ControlConfig {
+        proxy: None,
         seed,
         listen: arguments.listen(),
         external: arguments.advertise(),

@@ -68,40 +68,11 @@ impl Work {
     }
 }
 
-/// Trains a language model of `shape` on random tokens for about `seconds`, alternating with bare products.
-///
-/// # Errors
-/// Fails for an invalid shape, batch size or thread count, and for a model that is not a language model.
-pub fn run(
-    shape: impl Into<Shape>,
-    batch: usize,
-    threads: usize,
-    seconds: f64,
-) -> Result<BenchReport, EngineError> {
-    run_with_base(shape.into(), None, batch, threads, seconds)
-}
-
-/// As [`run`], with the frozen base model of a shape that has LoRA adapters.
-///
-/// # Errors
-/// As [`run`].
-#[doc(hidden)]
-pub fn run_with_base(
-    shape: Shape,
-    base: Option<MappedModel>,
-    batch: usize,
-    threads: usize,
-    seconds: f64,
-) -> Result<BenchReport, EngineError> {
-    run_with(shape, base, EngineOptions { threads, batch, optimizer: Optimizer::default() }, seconds)
-}
-
-/// Benchmarks an engine with these options, which name the optimizer. `base` is the frozen model of LoRA adapters.
+/// Trains a language model on random tokens for about `seconds`, alternating with bare products. `base` is the frozen model of LoRA adapters.
 ///
 /// # Errors
 /// Fails for invalid options, and for a model that is not a language model.
-#[doc(hidden)]
-pub fn run_with(
+pub fn run(
     shape: Shape,
     base: Option<MappedModel>,
     options: EngineOptions,
@@ -261,8 +232,20 @@ mod tests {
     #[test]
     fn threads_do_not_change_losses_and_the_numbers_make_sense() {
         let shape = crate::model::GptShape { layers: 1, heads: 2, width: 32, context: 16, vocabulary: 64 };
-        let one = run(shape, 4, 1, 0.0).unwrap();
-        let two = run(shape, 4, 2, 0.0).unwrap();
+        let one = run(
+            shape.into(),
+            None,
+            EngineOptions { threads: 1, batch: 4, optimizer: Default::default() },
+            0.0,
+        )
+        .unwrap();
+        let two = run(
+            shape.into(),
+            None,
+            EngineOptions { threads: 2, batch: 4, optimizer: Default::default() },
+            0.0,
+        )
+        .unwrap();
         assert_eq!(one.losses.len(), WARM_UP + 1);
         assert_eq!(one.losses, two.losses);
         assert!(one.tokens_per_second > 0.0 && one.ceiling_share > 0.0 && one.ceiling_gflops > 0.0);

@@ -184,7 +184,6 @@ impl Engine {
     }
 
     /// Copies several ranges of the parameters, concatenated. A GPU is waited for less often than with [`Engine::read`].
-    #[doc(hidden)]
     pub fn read_ranges(&mut self, ranges: &[Range<usize>], mut into: &mut [f32]) -> Result<(), EngineError> {
         match self {
             Engine::Cpu(engine) => ranges.iter().for_each(|range| {
@@ -196,7 +195,6 @@ impl Engine {
     }
 
     /// Adds concatenated values to these ranges of the parameters.
-    #[doc(hidden)]
     pub fn add(&mut self, ranges: &[Range<usize>], values: &[f32]) {
         match self {
             Engine::Cpu(engine) => engine.add(ranges, values),
@@ -219,7 +217,6 @@ impl Engine {
     ///
     /// # Panics
     /// If `base` has the wrong number of parameters.
-    #[doc(hidden)]
     pub fn map_base(&mut self, base: MappedModel) {
         match self {
             Engine::Cpu(engine) => engine.map_base(base.into()),
@@ -241,7 +238,6 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if the GPU is lost.
-    #[doc(hidden)]
     pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
         match self {
             Engine::Cpu(engine) => engine.save_to(put),
@@ -262,7 +258,6 @@ impl Engine {
     ///
     /// # Errors
     /// Those of [`Engine::load`] and of `read`.
-    #[doc(hidden)]
     pub fn load_from<E: From<CheckpointError>>(
         &mut self,
         length: usize,
@@ -275,7 +270,6 @@ impl Engine {
     }
 
     /// Frees memory that only a step needs, before work that needs memory of its own.
-    #[doc(hidden)]
     pub fn make_room(&mut self) {
         if let Engine::Cpu(engine) = self {
             engine.free_gradient();

@@ -55,23 +55,18 @@ mod trainer;
 
 pub use checkpoint::CheckpointError;
 pub use cpu::{CpuEngine, SHARDS, merged};
-#[doc(hidden)]
 pub use data::sequences;
-#[doc(hidden)]
 pub use data::shards;
-#[doc(hidden)]
 pub use data::shuffled_index;
 pub use data::{
-    CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, MAX_TOKENIZER_BYTES, Mismatch,
-    Progress, Scaling, Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
+    CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, Mismatch, Progress, Scaling,
+    Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
 };
 pub use ending::give_up;
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
-#[doc(hidden)]
 pub use gpu::{DetectedGpu, allow_cooperative_matrices, cooperative_matrices_are_allowed, detect_gpus};
-#[doc(hidden)]
 pub use gpu::{GpuMemory, GpuStage, SharedBudget};
 pub use model::{
     Adapters, CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,

@@ -70,7 +70,6 @@ impl Trainer {
     }
 
     /// Like [`Trainer::new`], for data that other trainers read too.
-    #[doc(hidden)]
     pub fn with_shared_data(engine: Engine, data: Arc<Data>) -> Result<Trainer, TrainError> {
         data.check(engine.shape())?;
         Ok(Trainer { engine, sample_buffer: data.sample_buffer(), data, last_loss: None })
@@ -137,7 +136,6 @@ impl Trainer {
     ///
     /// # Errors
     /// Fails for a language model, or if the loss or gradient is not finite.
-    #[doc(hidden)]
     pub fn record_gradient(&mut self, record: usize, into: &mut [f32]) -> Result<f32, EngineError> {
         match &*self.data {
             Data::Rows(table) => self.engine.gradient(table.record(record), into),

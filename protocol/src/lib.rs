@@ -38,7 +38,6 @@
 pub mod agreed;
 pub mod basics;
 #[cfg(any(test, fuzzing))]
-#[doc(hidden)]
 pub mod fuzz;
 pub mod method;
 pub mod model;

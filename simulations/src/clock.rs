@@ -26,7 +26,7 @@ impl Clock {
     }
 
     /// Its reading at a simulation time.
-    pub fn local(&self, now: Time) -> Time {
+    pub(crate) fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.since(self.origin).0) * u128::from(self.rate) / u128::from(RIGHT);
         Time(passed.try_into().unwrap_or(u64::MAX))
     }

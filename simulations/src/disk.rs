@@ -58,12 +58,12 @@ enum Written {
 
 impl Disk {
     /// Writes a record; `sync` makes it and everything before it durable.
-    pub fn persist(&mut self, record: Record, sync: bool) {
+    pub(crate) fn persist(&mut self, record: Record, sync: bool) {
         self.write(Written::Record(Box::new(record)), sync);
     }
 
     /// Writes a block that other disks share.
-    pub fn write_block(&mut self, block: Arc<CertifiedBlock>, sync: bool) {
+    pub(crate) fn write_block(&mut self, block: Arc<CertifiedBlock>, sync: bool) {
         self.write(Written::Block(block), sync);
     }
 
@@ -88,12 +88,12 @@ impl Disk {
     }
 
     /// Simulates a power cut on a full disk: all unsynced writes are lost.
-    pub fn crash_full(&mut self) {
+    pub(crate) fn crash_full(&mut self) {
         self.tail.clear();
     }
 
     /// Keeps a blob that came over the data plane, durable at once.
-    pub fn store_blob(&mut self, root: Hash, bytes: Arc<[u8]>) {
+    pub(crate) fn store_blob(&mut self, root: Hash, bytes: Arc<[u8]>) {
         self.store_handle(root, Blob::new(bytes));
     }
 
@@ -144,7 +144,7 @@ impl Disk {
 
     /// The answer to `GetBlocks`.
     #[must_use]
-    pub fn block_reply(&self, from: Height) -> BlockReply {
+    pub(crate) fn block_reply(&self, from: Height) -> BlockReply {
         let head = self.durable.blocks.last_key_value().map_or(0, |(height, _)| *height);
         let mut blocks = Vec::new();
         let mut next = from;

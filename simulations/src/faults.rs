@@ -83,7 +83,6 @@ pub enum Fault {
     /// Sets the number of incoming connections that a voter accepts, in place of the node's limit.
     ConnectionLimit(usize),
     /// The session's owner asks for a change, if it is up.
-    #[doc(hidden)]
     Change(Change),
 }
 

@@ -33,13 +33,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-#[doc(hidden)]
 pub mod adversary;
 mod blobs;
-pub mod checkers;
-#[allow(unreachable_pub)]
+pub(crate) mod checkers;
 mod clock;
-#[doc(hidden)]
 pub mod commands;
 pub mod disk;
 mod effects;
@@ -47,14 +44,10 @@ pub mod engine;
 pub mod faults;
 pub mod federated;
 mod fingerprint;
-#[allow(unreachable_pub)]
-#[doc(hidden)]
 pub mod flows;
 #[cfg(any(test, fuzzing))]
-#[doc(hidden)]
 pub mod fuzz;
 mod gossip;
-#[allow(unreachable_pub)]
 mod happening;
 mod input;
 mod meeting;
@@ -62,26 +55,19 @@ pub mod network;
 mod overdue;
 mod own_code;
 pub mod peer;
-#[doc(hidden)]
 pub mod random;
 mod real_costs;
-#[doc(hidden)]
 pub mod record;
-#[doc(hidden)]
 pub mod replay;
 pub mod report;
 pub mod scenario;
 pub mod search;
-#[doc(hidden)]
 pub mod session_folder;
 pub mod setup;
 mod stalled;
 pub mod table;
-#[doc(hidden)]
 pub mod timesheet;
-#[allow(unreachable_pub)]
 mod topology;
-#[allow(unreachable_pub)]
 mod transfers;
 mod updates;
 mod wire;

@@ -47,7 +47,7 @@ pub enum Reach {
 impl Reach {
     /// Whether two peers can have a connection without a relay.
     #[must_use]
-    pub fn meets(self, other: Reach) -> bool {
+    pub(crate) fn meets(self, other: Reach) -> bool {
         use Reach::{BehindNat, Dialable};
         matches!((self, other), (Dialable, _) | (_, Dialable) | (BehindNat, BehindNat))
     }
@@ -79,14 +79,14 @@ impl Network {
     }
 
     /// Changes how many of 1000 messages are lost everywhere.
-    pub fn set_loss(&mut self, per_mille: u32) {
+    pub(crate) fn set_loss(&mut self, per_mille: u32) {
         self.every.loss = per_mille;
         self.special.values_mut().for_each(|link| link.loss = per_mille);
     }
 
     /// Whether messages are lost anywhere.
     #[must_use]
-    pub fn loses(&self) -> bool {
+    pub(crate) fn loses(&self) -> bool {
         self.every.loss > 0 || self.special.values().any(|link| link.loss > 0)
     }
 
@@ -96,7 +96,7 @@ impl Network {
     }
 
     /// Ends every partition.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.groups.fill(0);
     }
 
@@ -108,7 +108,7 @@ impl Network {
 
     /// Whether blobs go from one to the other: relays never carry any.
     #[must_use]
-    pub fn carries(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn carries(&self, a: usize, b: usize) -> bool {
         self.joins(a, b) && self.meets(a, b)
     }
 
@@ -128,13 +128,13 @@ impl Network {
     }
 
     /// The transfer time of `length` bytes, ignoring access links.
-    pub fn transfer(&mut self, from: usize, to: usize, length: u64) -> Span {
+    pub(crate) fn transfer(&mut self, from: usize, to: usize, length: u64) -> Span {
         let body = self.path(from, to).map(|rate| Span(length.saturating_mul(1_000_000) / rate.max(1)));
         self.delay(from, to) + body.unwrap_or(Span::ZERO)
     }
 
     /// Latency and jitter of one transfer.
-    pub fn delay(&mut self, from: usize, to: usize) -> Span {
+    pub(crate) fn delay(&mut self, from: usize, to: usize) -> Span {
         let link = self.link(from, to);
         link.latency + self.random.span(Span::ZERO, link.jitter)
     }

@@ -307,7 +307,7 @@ impl Peer {
 
     /// Its status, in a word.
     #[must_use]
-    pub fn standing(&self) -> &'static str {
+    pub(crate) fn standing(&self) -> &'static str {
         match self.ending {
             Some(Ending::Complete) => "complete",
             Some(Ending::Left) => "left",

@@ -41,7 +41,7 @@ impl Random {
 
     /// A span of this mean, exponentially distributed up to its thousandths: the first of many equally
     /// likely moments that is hit. (A logarithm would differ between machines.)
-    pub fn exponential(&mut self, mean: Span) -> Span {
+    pub(crate) fn exponential(&mut self, mean: Span) -> Span {
         const STEPS: u64 = 1_000;
         let step = (mean.0 / STEPS).max(1);
         let mut steps = 0;

@@ -109,7 +109,7 @@ impl Default for PeerSetup {
 }
 
 /// The failure detection time of `node`.
-pub const DETECTION: Span = Span::seconds(10);
+pub(crate) const DETECTION: Span = Span::seconds(10);
 
 impl PeerSetup {
     /// A contributor without a seat.
@@ -210,7 +210,7 @@ impl Setup {
     ///
     /// # Errors
     /// It cannot be read, or is too short.
-    pub fn set_text(&mut self, path: &Path) -> Result<(), String> {
+    pub(crate) fn set_text(&mut self, path: &Path) -> Result<(), String> {
         let data = driftless_compute::Data::open(&[path.into()], &shape_of(&self.manifest.model), [0; 32]);
         let samples_per_epoch = data.map_err(|error| error.to_string())?.samples();
         self.manifest.data = Data::Public { files: vec![list_file("text", path)?], samples_per_epoch };

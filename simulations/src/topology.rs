@@ -17,7 +17,7 @@ use driftless_protocol::agreed::limits::INCOMING_CONNECTIONS;
 use crate::random::Random;
 
 /// Simulations with more peers than this use the sparse topology.
-pub const MAX_FULL_MESH: usize = 64;
+pub(crate) const MAX_FULL_MESH: usize = 64;
 /// Each gives a peer two neighbours.
 const RINGS: usize = 3;
 
@@ -161,7 +161,7 @@ impl Topology {
     }
 
     /// Whom a peer is connected to, if they reach each other.
-    pub fn neighbours(&self, peer: usize) -> Vec<usize> {
+    pub(crate) fn neighbours(&self, peer: usize) -> Vec<usize> {
         match &self.overlay {
             None => (0..self.count).filter(|other| *other != peer).collect(),
             Some(Overlay { links, .. }) => links[peer].iter().copied().collect(),
@@ -170,7 +170,7 @@ impl Topology {
 
     /// The peers to which a peer forwards gossip; `None` if all peers receive it directly from its
     /// author.
-    pub fn mesh(&self, peer: usize) -> Option<&BTreeSet<usize>> {
+    pub(crate) fn mesh(&self, peer: usize) -> Option<&BTreeSet<usize>> {
         self.overlay.as_ref().map(|overlay| &overlay.mesh[peer])
     }
 }

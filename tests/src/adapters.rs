@@ -16,7 +16,7 @@ pub fn write_model(folder: &Path) {
     for matrix in SHAPE.tensors().iter().filter(|tensor| tensor.shape.len() == 2) {
         parameters[matrix.range()].iter_mut().for_each(|value| *value *= 10.0);
     }
-    huggingface::export(folder, &Shape::Gpt(SHAPE), &parameters, None).unwrap();
+    huggingface::export(folder, &Shape::Gpt(SHAPE), &parameters, &Default::default()).unwrap();
     let words = (0..60).map(|id| format!("w{id}")).chain(["user", "assistant", "<|end|>"].map(str::to_owned));
     let words: serde_json::Map<_, _> = words.zip((0..).map(Value::from)).collect();
     let end = json!({ "id": 62, "content": "<|end|>", "single_word": false, "lstrip": false, "rstrip": false,

@@ -42,7 +42,7 @@ fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     std::fs::create_dir(at("hf")).unwrap();
-    huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
+    huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), &Default::default()).unwrap();
     std::fs::write(at("text.txt"), OTHER_ENGLISH).unwrap();
 
     let words = "new tune --seed 1 --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee sole-voter --threads 1 \
@@ -96,7 +96,7 @@ fn a_pretrained_model_learns_a_new_dataset_without_forgetting() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     std::fs::create_dir(at("hf")).unwrap();
-    huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
+    huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), &Default::default()).unwrap();
     std::fs::write(at("new.txt"), OTHER_ENGLISH).unwrap();
     std::fs::write(at("known.txt"), &TINY_SHAKESPEARE[..40_000]).unwrap();
     let path = |name: &str| text(&at(name)).to_owned();
@@ -160,7 +160,13 @@ fn token_and_chat_settings_are_in_every_members_export() {
     write("tokenizer.json", &tokenizer(256));
     write("text.txt", &"w1 w2 w3 ".repeat(2000));
     let (shape, words) = (Shape::Gpt(SHAPE), at("tokenizer.json"));
-    huggingface::export(at("hf").as_ref(), &shape, &trained(), Some(words.as_ref())).unwrap();
+    huggingface::export(
+        at("hf").as_ref(),
+        &shape,
+        &trained(),
+        &huggingface::ExportOptions { tokenizer: Some(words.as_ref()), ..Default::default() },
+    )
+    .unwrap();
     let mut config = json("hf/config.json");
     config["eos_token_id"] = 2.into();
     write("hf/config.json", &config.to_string());
@@ -217,7 +223,7 @@ fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_a_session_is_cr
     std::fs::write(at("text.txt"), "w1 w2 w3 ".repeat(2000)).unwrap();
     std::fs::create_dir(at("hf")).unwrap();
     let parameters = vec![0.5; Shape::Gpt(SHAPE).parameter_count()];
-    huggingface::export(at("hf").as_ref(), &Shape::Gpt(SHAPE), &parameters, None).unwrap();
+    huggingface::export(at("hf").as_ref(), &Shape::Gpt(SHAPE), &parameters, &Default::default()).unwrap();
     let new = |more: [&str; 2]| {
         let (texts, tokenizer, dir) = (at("text.txt"), at("tokenizer.json"), at("founder"));
         let words = ["new", "tune", "--data", &texts, "--tokenizer", &tokenizer, "--dir", &dir];

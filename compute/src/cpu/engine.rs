@@ -102,7 +102,6 @@ impl std::fmt::Debug for CpuEngine {
 
 impl CpuEngine {
     /// Keeps a language model's activations for the backward pass, however large they are. No result changes.
-    #[doc(hidden)]
     pub fn keep_activations(&mut self) {
         let shape = self.shape().language();
         for worker in &mut self.workers {
@@ -251,7 +250,6 @@ impl CpuEngine {
     ///
     /// # Panics
     /// If `base` has the wrong number of parameters.
-    #[doc(hidden)]
     pub fn map_base(&mut self, base: Arc<MappedModel>) {
         let count = base.shape().parameter_count();
         assert_eq!(count, self.shape().base_count(), "the base model has the wrong number of parameters");

@@ -157,7 +157,6 @@ impl Corpus {
     }
 
     /// The number of training windows in each of the [`Corpus::paths`]. It is empty for token files and shards.
-    #[doc(hidden)]
     #[must_use]
     pub fn windows_by_file(&self) -> Vec<u64> {
         if let Samples::Windows(windows) = &self.samples { windows.by_source() } else { Vec::new() }
@@ -167,7 +166,6 @@ impl Corpus {
     ///
     /// # Errors
     /// Fails if a shard is missing or damaged.
-    #[doc(hidden)]
     pub fn load(&self, global_indices: &[u64]) -> Result<(), DataError> {
         if let Samples::Sharded(sharded) = &self.samples {
             sharded.load(self.seed, global_indices)
@@ -191,7 +189,6 @@ impl Corpus {
     }
 
     /// The number in the files of sample `global_index`.
-    #[doc(hidden)]
     #[must_use]
     pub fn sample_at(&self, global_index: u64) -> u64 {
         match &self.samples {

@@ -10,9 +10,7 @@ mod growth;
 mod order;
 mod packing;
 mod samples;
-#[doc(hidden)]
 pub mod sequences;
-#[doc(hidden)]
 pub mod shards;
 mod table;
 mod text;
@@ -29,5 +27,6 @@ pub use order::shuffled_index;
 pub(crate) use samples::Gathered;
 pub use samples::{Data, Example, Mismatch};
 pub use table::{IdxError, LineError, Scaling, Split, Table, TableError, TableOptions, with_labels};
-pub use tokenizer::{MAX_TOKENIZER_BYTES, Progress, Tokenizer};
+pub(crate) use tokenizer::MAX_TOKENIZER_BYTES;
+pub use tokenizer::{Progress, Tokenizer};
 pub use validation::{Evaluation, evaluate};

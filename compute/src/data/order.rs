@@ -51,7 +51,6 @@ impl Epoch {
 
 /// The index of the sample at `position` in the shuffled order of a dataset of `samples` samples. Positions count through all
 /// epochs.
-#[doc(hidden)]
 #[must_use]
 pub fn shuffled_index(seed: [u8; 32], samples: u64, position: u64) -> u64 {
     Epoch::new(seed, position / samples, samples, 1).sample(position % samples)

@@ -163,7 +163,6 @@ impl Data {
     }
 
     /// The numbers of the row, or of the sample of a text, at a position of the training order, and of its record.
-    #[doc(hidden)]
     #[must_use]
     pub fn row_at(&self, position: u64) -> [u64; 2] {
         match self {

@@ -59,7 +59,6 @@ impl Writer {
     }
 
     /// Holds out no other samples than those that are added for validation. Such a file needs the extension `validation`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_final_split(self) -> Writer {
         Writer { others: TRAINING, ..self }

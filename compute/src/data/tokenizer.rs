@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 /// The longest tokenizer file that is read.
-pub const MAX_TOKENIZER_BYTES: u64 = 64 << 20;
+pub(crate) const MAX_TOKENIZER_BYTES: u64 = 64 << 20;
 
 /// A tokenizer and where it came from.
 pub struct Tokenizer {
@@ -134,7 +134,6 @@ impl Tokenizer {
     }
 
     /// The tokens that it puts before a text: a BOS token, or none.
-    #[doc(hidden)]
     #[must_use]
     pub fn begin_of_text(&self) -> Vec<u32> {
         let Ok(encoding) = guarded(|| self.inner.encode("a", true)) else { return Vec::new() };
@@ -144,7 +143,6 @@ impl Tokenizer {
     }
 
     /// The ID of the token with exactly this text.
-    #[doc(hidden)]
     #[must_use]
     pub fn id_of(&self, token: &str) -> Option<u32> {
         self.inner.token_to_id(token)

@@ -33,7 +33,6 @@ impl fmt::Display for Adapter {
 
 /// A GPU with its driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DetectedGpu {
     /// The GPU.
     pub adapter: Adapter,
@@ -91,7 +90,6 @@ impl AdapterChoice {
     ///
     /// # Errors
     /// Fails if no GPU matches.
-    #[doc(hidden)]
     pub fn among<'a>(&self, gpus: &'a [DetectedGpu]) -> Result<&'a DetectedGpu, GpuError> {
         let best = gpus.first().ok_or(GpuError::NoAdapter)?;
         let (chosen, wanted) = match self {

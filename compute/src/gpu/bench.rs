@@ -69,7 +69,6 @@ pub fn run(shape: Shape, batch: usize, on: &GpuOptions, seconds: f64) -> Result<
 ///
 /// # Errors
 /// Fails if there is no such GPU.
-#[doc(hidden)]
 pub fn describe(choice: &AdapterChoice) -> Result<serde_json::Value, GpuError> {
     let (found, adapter) = adapter::choose(choice, false)?;
     let (info, limits) = (found.get_info(), found.limits());
@@ -95,7 +94,6 @@ pub fn describe(choice: &AdapterChoice) -> Result<serde_json::Value, GpuError> {
 ///
 /// # Errors
 /// Fails if the GPU does, or the model is not a language model.
-#[doc(hidden)]
 pub fn measure(mut engine: GpuEngine, seconds: f64) -> Result<GpuBenchReport, EngineError> {
     let (shape, batch) = (*engine.shape(), engine.options().batch);
     let language = shape.language().ok_or(EngineError::Kind { model: shape.name() })?;

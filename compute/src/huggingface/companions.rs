@@ -157,7 +157,6 @@ impl Companions {
     }
 
     /// Has exports get this `tokenizer.json` instead of the session's, which was adapted from it.
-    #[doc(hidden)]
     pub fn set_exported_tokenizer(&mut self, path: &Path) {
         self.copies.add_tokenizer(path);
     }
@@ -170,7 +169,6 @@ impl Companions {
     }
 
     /// The model's EOS token, which ends a document.
-    #[doc(hidden)]
     #[must_use]
     pub fn end_of_text(&self, tokenizer: &Tokenizer) -> Option<u32> {
         let named = self.token("eos_token").and_then(|token| tokenizer.id_of(token.as_str()?));
@@ -188,7 +186,6 @@ impl Companions {
     }
 
     /// A warning for each companion file of the model's folder that exports will lack.
-    #[doc(hidden)]
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.copies.left_out.iter().map(|(name, reason)| {
             format!("warning: exports will lack the model's {name} ({reason}); copy it there if you need it")
@@ -239,7 +236,6 @@ impl Companions {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    #[doc(hidden)]
     pub fn save_copies(&self, path: &Path) -> Result<(), HuggingFaceError> {
         self.copies.save(path)
     }
@@ -248,7 +244,6 @@ impl Companions {
     ///
     /// # Errors
     /// Fails if the file cannot be read or is invalid.
-    #[doc(hidden)]
     pub fn with_copies(self, path: &Path) -> Result<Companions, HuggingFaceError> {
         Ok(Companions { copies: Copies::load(path)?, ..self })
     }

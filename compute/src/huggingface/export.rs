@@ -63,34 +63,6 @@ impl Default for ExportOptions<'_> {
     }
 }
 
-/// Like [`export_with`], in f32 and without companion files.
-///
-/// # Errors
-/// As [`export_with`].
-pub fn export(
-    directory: &Path,
-    shape: &Shape,
-    parameters: &[f32],
-    tokenizer: Option<&Path>,
-) -> Result<(), HuggingFaceError> {
-    export_with(directory, shape, parameters, &ExportOptions { tokenizer, ..ExportOptions::default() })
-}
-
-/// As [`export`], with weights files of at most `largest` bytes of numbers each.
-///
-/// # Errors
-/// As [`export_with`].
-pub fn export_in_files(
-    directory: &Path,
-    shape: &Shape,
-    parameters: &[f32],
-    tokenizer: Option<&Path>,
-    largest: u64,
-) -> Result<(), HuggingFaceError> {
-    let options = ExportOptions { tokenizer, largest_file: largest, ..ExportOptions::default() };
-    export_with(directory, shape, parameters, &options)
-}
-
 /// Writes `config.json`, `model.safetensors`, the tokenizer and the companion files to `directory`, which is created
 /// if necessary.
 ///
@@ -100,7 +72,7 @@ pub fn export_in_files(
 /// # Errors
 /// Fails if this is not a language model, the parameters do not fit the shape or are not finite, or a file cannot be
 /// written.
-pub fn export_with(
+pub fn export(
     directory: &Path,
     shape: &Shape,
     parameters: &[f32],
@@ -109,15 +81,14 @@ pub fn export_with(
     write_folder(directory, shape, parameters.len(), &|range| parameters[range].into(), options)
 }
 
-/// As [`export_with`], for a base model with the `parameters` that LoRA has trained merged in. It holds one tensor at a
+/// As [`export`], for a base model with the `parameters` that LoRA has trained merged in. It holds one tensor at a
 /// time.
 ///
 /// # Errors
-/// As [`export_with`].
+/// As [`export`].
 ///
 /// # Panics
 /// If `parameters` has the wrong length.
-#[doc(hidden)]
 pub fn export_merged(
     directory: &Path,
     trained: &TrainedShape,

@@ -48,13 +48,14 @@ pub fn read_shape(directory: &Path) -> Result<Shape, HuggingFaceError> {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<(), HuggingFaceError> {
+#[cfg(test)]
+pub(crate) fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<(), HuggingFaceError> {
     let is_short = parameters.iter().all(|value| value.to_bits() & 0xffff == 0);
     let precision = if is_short { Precision::Bf16 } else { Precision::F32 };
     put(path, |path| write_file(path, &shape.tensors(), &|range| parameters[range].into(), precision, ""))
 }
 
-/// Reads a file that [`save_weights`] wrote for a model of this shape.
+/// Reads the file of weights of a model of this shape.
 ///
 /// # Errors
 /// As [`import`], except that there is no configuration to check.

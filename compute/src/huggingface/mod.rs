@@ -20,36 +20,26 @@ mod vocabulary;
 mod weights;
 
 pub use chat::ChatTemplate;
-#[doc(hidden)]
 pub use chat::{Findings, Omission, Rendered};
 pub use companions::Companions;
-#[doc(hidden)]
 pub use companions::{is_licence, is_vocabulary};
 pub use config::family_name;
-#[doc(hidden)]
 pub use config::to_json as config_json;
-#[doc(hidden)]
 pub use encoding::Quantization;
 pub(crate) use encoding::{BLOCK, LEVELS, Packing};
 pub use error::HuggingFaceError;
-#[doc(hidden)]
 pub use export::export_merged;
-pub use export::{ExportOptions, Precision, export, export_in_files, export_with};
-#[doc(hidden)]
+pub use export::{ExportOptions, Precision, export};
 pub use format::unsupported_format;
-#[doc(hidden)]
+#[cfg(test)]
+pub(crate) use import::save_weights;
 pub use import::with_context;
-pub use import::{Imported, import, load_weights, read_shape, save_weights};
-#[doc(hidden)]
+pub use import::{Imported, import, load_weights, read_shape};
 pub use mapped::MappedModel;
 pub use peft::export_adapters;
-#[doc(hidden)]
 pub use peft::export_adapters_and_rows;
-#[doc(hidden)]
 pub use peft_import::PeftAdapter;
-#[doc(hidden)]
 pub use pipeline::as_in_transformers;
-#[doc(hidden)]
 pub use vocabulary::find_tokenizer;
 pub use weights::listed_weights;
 

@@ -158,7 +158,7 @@ impl Weights {
 mod tests {
     use super::*;
     use crate::cpu::tuning_tests::{base, engine, models, with_rows};
-    use crate::huggingface::{export_merged, export_with, save_weights};
+    use crate::huggingface::{export, export_merged, save_weights};
     use crate::model::LanguageShape;
     use safetensors::SafeTensors;
 
@@ -175,7 +175,7 @@ mod tests {
             let [streamed, whole] = ["streamed", "whole"].map(|name| folder.path().join(name));
             let (mapped, options) = (mapped(folder.path(), model, &frozen), ExportOptions::default());
             export_merged(&streamed, &trained, &parameters, &mapped, &options).unwrap();
-            export_with(&whole, &model.into(), &trained.merged(frozen, &parameters), &options).unwrap();
+            export(&whole, &model.into(), &trained.merged(frozen, &parameters), &options).unwrap();
             for name in ["config.json", "model.safetensors"] {
                 assert!(
                     fs::read(streamed.join(name)).unwrap() == fs::read(whole.join(name)).unwrap(),

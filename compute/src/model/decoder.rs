@@ -266,7 +266,7 @@ impl DecoderShape {
 
     /// Weights that take part in a matrix product once per token: the blocks' matrices and the head.
     #[must_use]
-    pub fn matrix_weights(&self) -> usize {
+    pub(crate) fn matrix_weights(&self) -> usize {
         let block = self.qkv_width() + self.attended() + 3 * self.hidden;
         (self.layers * block + self.vocabulary) * self.width
     }

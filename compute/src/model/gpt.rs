@@ -65,7 +65,7 @@ impl GptShape {
 
     /// Weights that take part in a matrix product once per token: the blocks' matrices and the tied head.
     #[must_use]
-    pub fn matrix_weights(&self) -> usize {
+    pub(crate) fn matrix_weights(&self) -> usize {
         12 * self.layers * self.width * self.width + self.vocabulary * self.width
     }
 
@@ -79,7 +79,8 @@ impl GptShape {
     /// Floating-point operations of one training step per token that are matrix products: six per matrix weight,
     /// and causal attention, of which only half of each square counts.
     #[must_use]
-    pub fn training_flops_per_token(&self) -> f64 {
+    #[cfg(test)]
+    pub(crate) fn training_flops_per_token(&self) -> f64 {
         6.0 * self.matrix_weights() as f64 + 6.0 * (self.layers * self.width * self.context) as f64
     }
 }

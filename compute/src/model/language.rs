@@ -267,7 +267,7 @@ impl LanguageShape {
     /// Floating-point operations of one training step per token that are matrix products: six per matrix weight, four where
     /// the matrices are frozen, and causal attention, of which only half of each square counts.
     #[must_use]
-    pub fn training_flops_per_token(&self) -> f64 {
+    pub(crate) fn training_flops_per_token(&self) -> f64 {
         let (weights, attended) = match &self.family {
             Family::Gpt(shape) => (shape.matrix_weights(), shape.width),
             Family::Decoder(shape) => (shape.matrix_weights(), shape.attended()),

@@ -85,23 +85,10 @@ impl LlamaShape {
         self.width / self.heads.max(1)
     }
 
-    /// Weights that take part in a matrix product once per token: the blocks' matrices and the head.
-    #[must_use]
-    pub fn matrix_weights(&self) -> usize {
-        DecoderShape::from(*self).matrix_weights()
-    }
-
     /// All parameters, embeddings and gains included.
     #[must_use]
     pub fn parameter_count(&self) -> usize {
         DecoderShape::from(*self).parameter_count()
-    }
-
-    /// Floating-point operations of one training step per token that are matrix products: six per matrix weight,
-    /// and causal attention, of which only half of each square counts.
-    #[must_use]
-    pub fn training_flops_per_token(&self) -> f64 {
-        LanguageShape::whole(Family::Decoder((*self).into())).training_flops_per_token()
     }
 
     /// The tensor table in buffer order; a tied head has no entry of its own.

@@ -35,7 +35,7 @@ fn write(folder: &Path, tensors: &HashMap<String, Stored>) {
 /// A valid folder for tests to damage.
 fn folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
-    export(folder.path(), &Shape::Gpt(SHAPE), &rng::initialise(SHAPE, 3), None).unwrap();
+    export(folder.path(), &Shape::Gpt(SHAPE), &rng::initialise(SHAPE, 3), &Default::default()).unwrap();
     folder
 }
 
@@ -50,14 +50,23 @@ fn an_exported_folder_reads_back() {
     let tokenizer = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/tokenizer.json");
     let parameters = rng::initialise(SHAPE, 3);
     for _ in 0..2 {
-        export(&target, &Shape::Gpt(SHAPE), &parameters, Some(&tokenizer)).unwrap();
+        export(
+            &target,
+            &Shape::Gpt(SHAPE),
+            &parameters,
+            &driftless_compute::huggingface::ExportOptions {
+                tokenizer: Some(&tokenizer),
+                ..Default::default()
+            },
+        )
+        .unwrap();
     }
     let imported = import(&target).unwrap();
     assert_eq!(imported.shape, Shape::Gpt(SHAPE));
     assert!(imported.parameters == parameters);
     assert_eq!(fs::read(imported.tokenizer.unwrap()).unwrap(), fs::read(tokenizer).unwrap());
     assert_eq!(fs::read_dir(&target).unwrap().count(), 3, "no temporary file is left");
-    export(&target, &Shape::Gpt(SHAPE), &parameters, None).unwrap();
+    export(&target, &Shape::Gpt(SHAPE), &parameters, &Default::default()).unwrap();
     assert_eq!(import(&target).unwrap().tokenizer, None, "the earlier model's tokenizer is not this one's");
 }
 
@@ -198,15 +207,16 @@ fn configurations_of_other_models_are_refused() {
 fn nothing_half_written_and_nothing_broken_leaves() {
     let folder = tempfile::tempdir().unwrap();
     let mut parameters = rng::initialise(SHAPE, 3);
-    let short = export(folder.path(), &Shape::Gpt(SHAPE), &parameters[1..], None);
+    let short = export(folder.path(), &Shape::Gpt(SHAPE), &parameters[1..], &Default::default());
     assert!(matches!(short, Err(HuggingFaceError::ParameterCount { .. })));
     parameters[5] = f32::NAN;
-    let error = export(folder.path(), &Shape::Gpt(SHAPE), &parameters, None).unwrap_err();
+    let error = export(folder.path(), &Shape::Gpt(SHAPE), &parameters, &Default::default()).unwrap_err();
     assert!(matches!(&error, HuggingFaceError::NonFinite { name, .. } if name == "wte.weight"));
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     // A folder where the weights' file should be: the rename fails and cleans up.
     fs::create_dir_all(folder.path().join("model.safetensors/inner")).unwrap();
-    let error = export(folder.path(), &Shape::Gpt(SHAPE), &rng::initialise(SHAPE, 3), None).unwrap_err();
+    let error = export(folder.path(), &Shape::Gpt(SHAPE), &rng::initialise(SHAPE, 3), &Default::default())
+        .unwrap_err();
     assert!(matches!(error, HuggingFaceError::Io { .. }));
     let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert!(!names.iter().any(|name| name.to_string_lossy().contains("tmp")), "{names:?}");

@@ -41,7 +41,8 @@ fn losses_are_those_of_transformers() {
         // The same loss after exporting and importing again.
         let imported = huggingface::import(&folder(name)).unwrap();
         let written = tempfile::tempdir().unwrap();
-        huggingface::export(written.path(), &imported.shape, &imported.parameters, None).unwrap();
+        huggingface::export(written.path(), &imported.shape, &imported.parameters, &Default::default())
+            .unwrap();
         assert_eq!(loss(written.path()), found);
         assert_eq!(huggingface::import(written.path()).unwrap().shape, imported.shape);
     }
@@ -56,7 +57,8 @@ fn position_encodings_have_the_losses_of_transformers_within_the_original_contex
         ("yarn", [3.642_196, 4.019_58]),
     ] {
         let (imported, written) = (huggingface::import(&folder(name)).unwrap(), tempfile::tempdir().unwrap());
-        huggingface::export(written.path(), &imported.shape, &imported.parameters, None).unwrap();
+        huggingface::export(written.path(), &imported.shape, &imported.parameters, &Default::default())
+            .unwrap();
         assert!(huggingface::import(written.path()).unwrap() == imported, "{name}");
         for (length, expected) in [16, 48].into_iter().zip(losses) {
             let found = loss_of_windows(&folder(name), length);
@@ -77,7 +79,7 @@ fn norms_add_what_the_configuration_says() {
     assert!((found - 4.154_645).abs() < 1e-5, "{found}");
     let written = tempfile::tempdir().unwrap();
     let parameters = huggingface::import(copy.path()).unwrap().parameters;
-    huggingface::export(written.path(), &shape, &parameters, None).unwrap();
+    huggingface::export(written.path(), &shape, &parameters, &Default::default()).unwrap();
     assert_eq!(huggingface::import(written.path()).unwrap().shape, shape);
     // Covers the default of `transformers` for a missing field, and an f32 that was written as a double.
     assert_eq!(with(serde_json::Value::Null).1, with(1e-6.into()).1);
@@ -97,7 +99,13 @@ fn large_models_are_written_as_several_files_and_the_last_export_is_what_counts(
     };
     for (largest, files) in [(u64::MAX, 1), (6_000, 3), (1, 21), (9_000, 2), (u64::MAX, 1)] {
         let huggingface::Imported { shape, parameters, .. } = &imported;
-        huggingface::export_in_files(written.path(), shape, parameters, None, largest).unwrap();
+        huggingface::export(
+            written.path(),
+            shape,
+            parameters,
+            &huggingface::ExportOptions { largest_file: largest, ..Default::default() },
+        )
+        .unwrap();
         // The configuration, and an index of several.
         assert_eq!(names().len(), files + if files == 1 { 1 } else { 2 }, "{:?}", names());
         assert!(names().iter().all(|name| huggingface::is_exported(name)));
@@ -120,7 +128,8 @@ fn a_shorter_context_is_the_same_model() {
         let imported = huggingface::import(&folder(name)).unwrap();
         let written = tempfile::tempdir().unwrap();
         let shorter = imported.clone().with_context(5).unwrap();
-        huggingface::export(written.path(), &shorter.shape, &shorter.parameters, None).unwrap();
+        huggingface::export(written.path(), &shorter.shape, &shorter.parameters, &Default::default())
+            .unwrap();
         let again = huggingface::import(written.path()).unwrap();
         assert_eq!((again.shape, again.with_context(8).unwrap()), (shorter.shape, imported));
         for context in [0, 9] {
@@ -220,7 +229,7 @@ fn phi3_is_exported_with_its_own_class_and_fused_matrices() {
     let (imported, written) = (huggingface::import(&folder("phi3")).unwrap(), tempfile::tempdir().unwrap());
     let companions = huggingface::Companions::of_folder(&folder("phi3")).unwrap();
     let options = huggingface::ExportOptions { companions, ..Default::default() };
-    huggingface::export_with(written.path(), &imported.shape, &imported.parameters, &options).unwrap();
+    huggingface::export(written.path(), &imported.shape, &imported.parameters, &options).unwrap();
     let read = |folder: &Path, name: &str| fs::read(folder.join(name)).unwrap();
     let json = |name| serde_json::from_slice::<serde_json::Value>(&read(written.path(), name)).unwrap();
     assert_eq!(json("config.json")["architectures"][0], "Phi3ForCausalLM");

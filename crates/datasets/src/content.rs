@@ -94,7 +94,6 @@ pub fn is_idx(path: &Path) -> bool {
 }
 
 /// Whether a file's content is a table that [`crate::Sheet`] reads, as opposed to a text. Only its start is inspected.
-#[doc(hidden)]
 #[must_use]
 pub fn looks_like_table(path: &Path) -> bool {
     const SAMPLE: u64 = 1 << 18;

@@ -99,7 +99,6 @@ pub enum CellError {
         "{column} is {text:?}, which is not a number: replace it by the number that it should count as. If the column holds codes, \
          name it with --categorical; to leave it out, name it with --ignore"
     )]
-    #[doc(hidden)]
     Mixed {
         /// The column.
         column: String,

@@ -46,7 +46,6 @@ mod categories;
 mod cell;
 mod columnar;
 mod content;
-#[doc(hidden)]
 pub mod datasets;
 mod date;
 mod delimited;
@@ -55,7 +54,6 @@ mod disclosure;
 mod encode;
 mod error;
 #[cfg(any(test, fuzzing))]
-#[doc(hidden)]
 pub mod fuzz;
 mod header;
 mod limits;
@@ -64,7 +62,6 @@ mod marks;
 mod matching;
 mod number;
 mod onnx;
-#[doc(hidden)]
 pub mod preparation;
 mod profile;
 mod reading;

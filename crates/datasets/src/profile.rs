@@ -213,7 +213,6 @@ impl<'s> Profile<'s> {
 
     /// The number of records among the first validation `rows` of a session with this seed, which must have that many. It is a lower
     /// bound if some rows have no group.
-    #[doc(hidden)]
     #[must_use]
     pub fn records_in_validation_rows(&self, seed: [u8; 32], rows: u64) -> u64 {
         crate::split::records_in_validation_rows(&self.groups, seed, rows)

@@ -154,7 +154,7 @@ impl Sheet {
 
     /// Whether the file names its columns.
     #[must_use]
-    pub fn has_header(&self) -> bool {
+    pub(crate) fn has_header(&self) -> bool {
         self.layout.has_header
     }
 

@@ -60,9 +60,8 @@ pub fn plain(
 }
 
 /// A path in `folder` that does not exist yet, for the converted form of `path`.
-#[doc(hidden)]
 #[must_use]
-pub fn unused_path(path: &Path, extension: &str, folder: &Path) -> PathBuf {
+pub(crate) fn unused_path(path: &Path, extension: &str, folder: &Path) -> PathBuf {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let name = name.split('.').next().filter(|name| !name.is_empty()).unwrap_or("texts");
     let numbered = (2_u64..).map(|number| format!("{name}-{number}.{extension}"));

@@ -4,7 +4,6 @@ use driftless_compute::{AdamW, Muon, Optimizer, Schedule, Sgd};
 use driftless_protocol::agreed::manifest::{self, Manifest, Training};
 
 /// The inner optimizer of a method that takes optimizer steps.
-#[doc(hidden)]
 #[must_use]
 pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
     let Training { optimizer, learning_rate, weight_decay, clip, .. } = manifest.training;
@@ -23,7 +22,6 @@ pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
 }
 
 /// AdamW's hyperparameters.
-#[doc(hidden)]
 #[must_use]
 pub fn adamw_of(manifest: &Manifest) -> AdamW {
     let (Training { weight_decay, clip, .. }, usual) = (&manifest.training, AdamW::default());
@@ -32,7 +30,6 @@ pub fn adamw_of(manifest: &Manifest) -> AdamW {
 }
 
 /// The learning rate over a session's token budget.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LearningRates {
     cosine: Schedule,

@@ -39,7 +39,7 @@ pub struct Bucket {
 impl Bucket {
     /// Smallest burst in bytes: two full datagrams of an ordinary link, so that caps below 100 kB/s
     /// still let whole datagrams pass.
-    pub const MIN_BURST: u64 = 3_000;
+    pub(crate) const MIN_BURST: u64 = 3_000;
 
     /// A full bucket at time `now`.
     pub fn new(rate: Rate, now: Duration) -> Bucket {
@@ -117,7 +117,7 @@ impl Bucket {
     }
 
     /// Gives back `bytes` that were taken and did not pass.
-    pub fn refund(&mut self, bytes: u64) {
+    pub(crate) fn refund(&mut self, bytes: u64) {
         let full = (u128::from(self.burst) * NANOS) as i128;
         self.tokens = self.tokens.saturating_add((u128::from(bytes) * NANOS) as i128).min(full);
     }
@@ -166,7 +166,7 @@ impl Limiter {
     }
 
     /// Gives back `bytes` that were taken and did not pass.
-    pub fn refund(&self, bytes: u64) {
+    pub(crate) fn refund(&self, bytes: u64) {
         if self.rate().limit().is_some() {
             self.lock().refund(bytes);
         }

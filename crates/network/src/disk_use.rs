@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// Makes the names in a folder durable. Some file systems (SMB, many FUSE drivers) cannot do that; then this warns once and
 /// succeeds.
-#[doc(hidden)]
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     static WARNED: Once = Once::new();
     match driftless_platform::sync_folder(folder) {

@@ -31,11 +31,9 @@ pub mod control;
 pub mod directory;
 pub mod disk_use;
 #[cfg(any(test, fuzzing))]
-#[doc(hidden)]
 pub mod fuzz;
 mod permits;
 pub mod relay;
-#[doc(hidden)]
 pub mod spool;
 
 // Nothing that talks to a real network may be built with the simulator's features, so this covers the node and the

@@ -51,12 +51,10 @@ pub fn preset(shape: ExternalShape, requested: Overrides) -> Result<Preset, Term
 }
 
 /// A session of [`for_peers`] has this many times as many rounds, for about the same traffic.
-#[doc(hidden)]
-pub const MORE_ROUNDS: u64 = 3;
+pub(crate) const MORE_ROUNDS: u64 = 3;
 
 /// The default for this many `peers` that share a dataset, with the period and the fragments of the `usual` method. It needs the
 /// extension `outer_gain`.
-#[doc(hidden)]
 #[must_use]
 pub fn for_peers(usual: &Method, peers: u32) -> Method {
     crate::planning::method(usual, peers, 3)
@@ -72,13 +70,11 @@ pub(crate) fn set_training(manifest: &mut Manifest, period: u32) {
 }
 
 /// Leaves a script's learning rate as it is, however many peers train.
-#[doc(hidden)]
 pub fn keep_rates(manifest: &mut Manifest) {
     manifest.max_retuning = manifest.tuned_for.map(|_| 1.0);
 }
 
 /// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.
-#[doc(hidden)]
 pub fn add_statistics_fragment(method: &mut Method) {
     let (fragments, period) = match method {
         Method::StreamingDiLoCo(one)

@@ -5,10 +5,8 @@
 
 pub mod defaults;
 mod error;
-#[doc(hidden)]
 pub mod export;
 pub mod external;
-#[doc(hidden)]
 pub mod named;
 mod named_method;
 mod one_byte;
@@ -16,9 +14,7 @@ pub mod parameters;
 pub mod planning;
 pub mod presets;
 mod seats;
-#[doc(hidden)]
 pub mod settings;
-#[doc(hidden)]
 pub mod sites;
 pub mod sizing;
 pub mod step_size;
@@ -26,5 +22,4 @@ pub mod tables;
 pub mod tuning;
 
 pub use error::TermsError;
-#[doc(hidden)]
 pub use named_method::NamedMethod;

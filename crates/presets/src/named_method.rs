@@ -13,7 +13,6 @@ const DILOCO: (f32, f32) = (0.7, 0.9);
 
 /// A method as users name it. Both baselines are FedAvg's uncompressed rounds, in which peers wait for each result, on any dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NamedMethod {
     /// A method with a preset of its own.
     Preset(MethodName),

@@ -106,12 +106,6 @@ impl Overrides {
     }
 }
 
-/// The preset for an imported model: that of the smallest named model of the same family that is at least as
-/// large.
-pub fn preset_for(imported: &Imported) -> Result<Preset, TermsError> {
-    preset_of(&imported.shape)
-}
-
 /// The same for a language model's shape.
 pub fn preset_of(shape: &Shape) -> Result<Preset, TermsError> {
     let model = model_of(shape).ok_or_else(|| ModelError::Unknown(shape.name().into()))?;

@@ -15,8 +15,6 @@ pub const EPOCHS: u32 = 1;
 const LEARNING_RATE: f32 = 5e-5;
 /// The usual learning rate for LoRA adapters.
 const ADAPTERS_RATE: f32 = 2e-4;
-/// The largest factor by which that rate grows with the number of peers.
-const ADAPTERS_SCALING: u16 = 3;
 /// Maximum batch size, so that a small dataset still gives enough steps.
 const BATCH: u32 = 8;
 /// The outer momentum of sites with their own data. Without it, their mean moves no further than one of them.
@@ -54,18 +52,6 @@ pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError>
         *learning_rate = rate;
     }
     Ok(preset)
-}
-
-/// Lets the default learning rate of LoRA follow the number of peers that take a plain mean on a shared dataset. The planned method
-/// does not need this.
-#[doc(hidden)]
-pub fn scale_with_peers(manifest: &mut Manifest, requested: &Overrides) {
-    let has_adapters = manifest.model.language().is_some_and(|model| model.adapters.is_some());
-    let is_default = requested.learning_rate.is_none() && requested.method.is_none();
-    if has_adapters && is_default && !manifest.data.is_private() {
-        manifest.rate_scaling = Some(ADAPTERS_SCALING);
-        manifest.rules = manifest.rules.max(manifest.needed_rules());
-    }
 }
 
 /// Chooses H so that training on `tokens` with this many `peers` has enough synchronizations.

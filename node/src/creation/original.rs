@@ -42,7 +42,7 @@ pub(crate) fn name(manifest: &Manifest) -> Option<String> {
 /// The model's complete folders in a Hugging Face cache, beginning with the session's commit. Others often have the same weights.
 pub(crate) fn cached(manifest: &Manifest, cache: Option<&Path>) -> Vec<PathBuf> {
     let pinned = manifest.hub_model.as_deref().unwrap_or_default();
-    let Some((name, cache)) = Name::of_pinned(&pinned).zip(cache) else { return Vec::new() };
+    let Some((name, cache)) = Name::of_pinned(pinned).zip(cache) else { return Vec::new() };
     let snapshots =
         std::fs::read_dir(name.folder_in(cache).join("snapshots")).into_iter().flatten().flatten();
     let mut folders: Vec<PathBuf> = snapshots.map(|entry| entry.path()).collect();

@@ -4,7 +4,6 @@
 pub(crate) mod addresses;
 pub(crate) mod dashboard;
 pub(crate) mod download;
-#[allow(unreachable_pub)]
 pub(crate) mod foreground;
 pub(crate) mod host;
 pub(crate) mod limits;

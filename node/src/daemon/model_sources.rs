@@ -114,7 +114,7 @@ impl ModelSources {
     fn local(&self, manifest: &Manifest) -> Option<(Nearest, PathBuf)> {
         let cached = || {
             let pinned = manifest.hub_model.as_deref()?;
-            let name = Name::of_pinned(&pinned)?;
+            let name = Name::of_pinned(pinned)?;
             let folder = name.folder_in(self.cache.as_ref()?).join("snapshots").join(name.revision);
             hub::weight_bytes(&folder).map(|_| (Nearest::Cache, folder))
         };
@@ -146,7 +146,7 @@ impl ModelSources {
     ) -> Result<PathBuf, CommandError> {
         self.check_for_pytorch(manifest)?;
         let pinned = manifest.hub_model.as_deref().unwrap_or_default();
-        match (self.local(manifest), Name::of_pinned(&pinned)) {
+        match (self.local(manifest), Name::of_pinned(pinned)) {
             (Some((Nearest::Folder, folder)), _) => Ok(folder),
             (Some((_, folder)), _) if !self.uses_hub(manifest) => Ok(folder),
             (_, Some(name)) => hub.named_model(name, Files::ForPytorch { most }).await,
@@ -200,8 +200,7 @@ impl ModelSources {
         }
         let pinned = manifest.hub_model.as_deref().unwrap_or_default();
         let is_untried = |name: &Name<'_>| !local.iter().any(|folder| folder.ends_with(name.revision));
-        if let Some(name) =
-            Name::of_pinned(&pinned).filter(|name| self.uses_hub(manifest) && is_untried(name))
+        if let Some(name) = Name::of_pinned(pinned).filter(|name| self.uses_hub(manifest) && is_untried(name))
         {
             note(&format!("fetching {name} from the Hugging Face Hub"));
             match hub.weights(name, shape.parameter_count(), traffic).await.map_err(|error| error.to_string())

@@ -34,7 +34,7 @@ impl Trainer {
         arguments.extend(["--dir".into(), std::path::absolute(dir).unwrap_or_else(|_| dir.into()).into()]);
         arguments.extend(self.choice.is_on_cpu.then(|| "--device=cpu".into()));
         if let Some((recipe, inputs)) = manifest.recipe.as_ref().zip(Inputs::read(session)) {
-            arguments.extend(model_flags(&recipe).into_iter().chain(inputs.flags()));
+            arguments.extend(model_flags(recipe).into_iter().chain(inputs.flags()));
             let samples = recipe.samples.as_ref().map(|file| session.blobs().join(file.root.to_string()));
             arguments.extend(samples.into_iter().flat_map(|path| ["--samples".into(), path.into()]));
         }

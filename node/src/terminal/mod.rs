@@ -6,7 +6,6 @@ pub(crate) mod log_file;
 pub(crate) mod output;
 pub(crate) mod prompt;
 pub mod report;
-#[allow(unreachable_pub)]
 pub(crate) mod signals;
 pub(crate) mod streams;
 pub(crate) mod tensorboard;

@@ -46,7 +46,7 @@ impl Clone for Cache {
 
 impl Cache {
     /// Reports the cache's size.
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         let signatures = entered(&self.signatures.0);
         let length = signatures.younger.len() + signatures.older.len();
         report_size(to, "verified signatures", length, SIGNATURES);
@@ -54,13 +54,13 @@ impl Cache {
     }
 
     /// The plan of a block, if it is cached.
-    pub fn plan(&self, question: &Hash) -> Option<Plan> {
+    pub(crate) fn plan(&self, question: &Hash) -> Option<Plan> {
         let plans = entered(&self.plans);
         plans.iter().find(|(known, _)| known == question).map(|(_, plan)| plan.clone())
     }
 
     /// Caches the plan of a block.
-    pub fn keep_plan(&self, question: Hash, plan: &Plan) {
+    pub(crate) fn keep_plan(&self, question: Hash, plan: &Plan) {
         let mut plans = entered(&self.plans);
         if plans.len() >= PLANS {
             plans.pop_front();

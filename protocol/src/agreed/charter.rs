@@ -33,7 +33,6 @@ pub struct Charter {
     /// Number of values of each fragment.
     pub lengths: Vec<usize>,
     /// What the session does under its rules.
-    #[doc(hidden)]
     pub features: Features,
     pub(crate) schedule: ScheduleSettings,
     pub(crate) link_budget: Option<LinkBudget>,
@@ -65,13 +64,11 @@ impl Charter {
     }
 
     /// Replaces the outer step. Only the simulator may call this, since all peers of a session must share the `step`.
-    #[doc(hidden)]
     pub fn replace_outer_step(&mut self, step: Arc<dyn OwnOuterStep>) {
         self.own_outer_step = Some(step);
     }
 
     /// Paces the session for fragments with these numbers of values. The simulator's cost model trains a small stand-in for them.
-    #[doc(hidden)]
     pub fn pace_for(&mut self, lengths: &[usize]) {
         self.link_budget = LinkBudget::new(&self.manifest, lengths);
     }
@@ -197,7 +194,7 @@ impl Charter {
 
     /// Lease sizes. A lease covers one slot more than may be in flight, so that a peer keeps training
     /// while those are decided.
-    pub fn lease_rules(&self) -> LeaseRules {
+    pub(crate) fn lease_rules(&self) -> LeaseRules {
         self.leases_for(self.manifest.largest_steps())
     }
 
@@ -211,7 +208,7 @@ impl Charter {
     }
 
     /// Inner steps for a member's next slot: H, or its certified speed times the slot time.
-    pub fn steps_for(&self, speed: u32) -> u32 {
+    pub(crate) fn steps_for(&self, speed: u32) -> u32 {
         match self.manifest.pacing {
             Pacing::Uniform | Pacing::Decoupled { .. } => self.manifest.method.period(),
             Pacing::Proportional { slot_time, minimum, maximum } if speed > 0 => {

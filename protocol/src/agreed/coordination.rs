@@ -24,7 +24,7 @@ impl Coordination {
     }
 
     /// A client's current assignment. A client that has delivered and waits for its group has none.
-    pub fn assignment(&self, key: &PeerKey) -> Option<&Client> {
+    pub(crate) fn assignment(&self, key: &PeerKey) -> Option<&Client> {
         self.schedule.client(key).filter(|_| !self.schedule.is_waiting(key))
     }
 }

@@ -15,7 +15,6 @@ const MAX_END: u128 = 1 << 60;
 
 impl Charter {
     /// The counted samples of one epoch, once they follow from the sites' rows.
-    #[doc(hidden)]
     pub fn pooled_epoch(&self, control: &ControlPage) -> Option<u64> {
         let (epoch, end) = self.estimated_length()?;
         let sites: Vec<_> = control.sites.iter().filter(|site| site.rows > 0).collect();
@@ -44,7 +43,6 @@ impl Charter {
     }
 
     /// The end that has replaced the manifest's: the owner's, or else that of the pooled epochs.
-    #[doc(hidden)]
     pub fn moved_end(&self, control: &ControlPage) -> Option<u64> {
         control.changed_end().or_else(|| {
             let (epoch, end) = self.estimated_length()?;

@@ -73,7 +73,6 @@ impl Admittance {
     }
 
     /// Which of these peers has made the ticket, if it is one for followers and `joiner` has it.
-    #[doc(hidden)]
     pub fn followers_issuer(
         &self,
         session: Hash,

@@ -76,7 +76,6 @@ impl Ticket {
     }
 
     /// The ticket with which a peer that may not invite members invites followers, in a session with `revocable_readers`.
-    #[doc(hidden)]
     pub fn for_followers(issuer: &Signer, session: Hash, serial: u64) -> Ticket {
         let mut secret = Ticket::issue(issuer, session, serial).secret;
         secret[..FOR_FOLLOWERS.len()].copy_from_slice(&FOR_FOLLOWERS);
@@ -85,7 +84,6 @@ impl Ticket {
     }
 
     /// Whether this is such a ticket.
-    #[doc(hidden)]
     pub fn is_for_followers(&self) -> bool {
         self.secret.starts_with(&FOR_FOLLOWERS)
     }
@@ -158,7 +156,7 @@ impl Invitation {
     /// The most addresses.
     pub const MAX_ADDRESSES: usize = 8;
     /// The most bytes of an address.
-    pub const MAX_ADDRESS: usize = 256;
+    pub(crate) const MAX_ADDRESS: usize = 256;
 
     /// The text to share. It is an error if it is too long; see [`Invitation::shortened`].
     pub fn to_text(&self) -> Result<String, InvitationError> {

@@ -19,13 +19,13 @@ pub const COUNTED: usize = 256;
 /// Contributions that one block can name: each takes at least 96 bytes.
 pub(crate) const BLOBS: usize = BLOCK / 96;
 /// Joins in one block.
-pub const JOINS: usize = 16;
+pub(crate) const JOINS: usize = 16;
 /// Changes that the owner makes together.
 pub(crate) const CHANGES: usize = 16;
 /// Items in one block.
-pub const ITEMS: usize = 64;
+pub(crate) const ITEMS: usize = 64;
 /// Bytes of an inline payload.
-pub const INLINE: usize = 512;
+pub(crate) const INLINE: usize = 512;
 /// Samples of one step, a byte each.
 pub const SAMPLES: usize = 512;
 /// Bytes of one blob.
@@ -35,16 +35,14 @@ pub const ADDRESSES: usize = 16;
 /// Peers in the answer to a question for them.
 pub const PEERS: usize = 64;
 /// Mirrors named beside an announcement.
-pub const MIRRORS: usize = 4;
+pub(crate) const MIRRORS: usize = 4;
 /// Votes returned to a restarted peer that asks what its key signed.
-pub const STATED_VOTES: usize = 8;
+pub(crate) const STATED_VOTES: usize = 8;
 /// Announcements returned to a restarted peer that asks what its key signed.
-pub const STATED_ANNOUNCEMENTS: usize = 32;
+pub(crate) const STATED_ANNOUNCEMENTS: usize = 32;
 /// Control connections that a peer accepts from members. The node and the simulator share this limit.
-#[doc(hidden)]
 pub const INCOMING_CONNECTIONS: u32 = 192;
 /// Downloads that a peer serves to members at a time. The node and the simulator share this limit.
-#[doc(hidden)]
 pub const SERVED_DOWNLOADS: usize = 64;
 
 pub(crate) fn check_certified(what: &'static str, certified: &CertifiedBlock) -> Result<(), WireError> {

@@ -5,7 +5,6 @@
 
 pub mod archive;
 pub mod block;
-#[allow(unreachable_pub)]
 pub(crate) mod cache;
 pub mod charter;
 pub mod circle;
@@ -20,7 +19,6 @@ pub mod limits;
 pub(crate) mod link_budget;
 pub mod manifest;
 pub mod membership;
-#[doc(hidden)]
 pub mod own_step;
 mod plan;
 pub(crate) mod schedule;

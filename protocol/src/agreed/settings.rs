@@ -18,26 +18,22 @@ const MAX_MISSED_LIMIT: u64 = 60;
 
 impl Charter {
     /// The present owner and the former ones, the latest first.
-    #[doc(hidden)]
     pub fn owners(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
         let later = control.changed(|change| if let Change::Owner(key) = change { Some(key) } else { None });
         later.chain(self.manifest.owner)
     }
 
     /// The key that may change the session, if any may.
-    #[doc(hidden)]
     pub fn owner(&self, control: &ControlPage) -> Option<PeerKey> {
         self.owners(control).next()
     }
 
     /// The key that may remove members: the owner, or else the creator of a session with invitations.
-    #[doc(hidden)]
     pub fn administrator(&self, control: &ControlPage) -> Option<PeerKey> {
         self.owner(control).or(self.token_issuer())
     }
 
     /// The key that may reset the voters, if they are elected.
-    #[doc(hidden)]
     pub fn resetter(&self, control: &ControlPage) -> Option<PeerKey> {
         let Committee::Elected { creator } = self.manifest.committee else { return None };
         self.owner(control).filter(|_| self.features.recovery).or(Some(creator))
@@ -45,7 +41,6 @@ impl Charter {
 
     /// Whether a rollback also sets the counted tokens back. A script's scheduler cannot go back, and a privacy budget would not
     /// last for the repeated steps.
-    #[doc(hidden)]
     pub fn rewinds_schedule(&self, control: &ControlPage) -> bool {
         !self.manifest.model.is_external() && !control.has_privacy_budgets()
     }
@@ -60,32 +55,27 @@ impl Charter {
     }
 
     /// The counted tokens at which the session ends.
-    #[doc(hidden)]
     pub fn stop_at(&self, control: &ControlPage) -> Option<u64> {
         self.moved_end(control).or(self.manifest.stop_at)
     }
 
     /// Whether this is the session's last state.
-    #[doc(hidden)]
     pub fn is_complete(&self, control: &ControlPage) -> bool {
         self.stop_at(control).is_some_and(|end| control.counted_tokens >= end)
     }
 
     /// The length of the learning rate schedule, in tokens.
-    #[doc(hidden)]
     pub fn schedule_tokens(&self, control: &ControlPage) -> u64 {
         let until = |end: u64| end.saturating_sub(control.schedule_start().tokens);
         self.moved_end(control).map_or(self.manifest.training.budget_tokens, until).max(1)
     }
 
     /// The inner steps between two exchanges of a fragment.
-    #[doc(hidden)]
     pub fn period(&self, control: &ControlPage) -> u32 {
         control.changed_periods().next().unwrap_or(self.manifest.method.period())
     }
 
     /// The least length of a round, if rounds are set by time. A period that the owner sets ends that.
-    #[doc(hidden)]
     pub fn timed_rounds(&self, control: &ControlPage) -> Option<TimedRounds> {
         let rounds = self.features.timed_rounds.filter(|_| control.changed_periods().next().is_none())?;
         Some(self.fast_slot(control, 0).map_or(rounds, |fast| TimedRounds::new(fast.time, rounds.steps)))
@@ -97,8 +87,7 @@ impl Charter {
     }
 
     /// The codecs of the slot that counts this update, if they are not the manifest's. This needs no state.
-    #[doc(hidden)]
-    pub fn fast_slot_of(&self, stream: u16, update: &Payload) -> Option<FastRounds> {
+    pub(crate) fn fast_slot_of(&self, stream: u16, update: &Payload) -> Option<FastRounds> {
         let values = *self.lengths.get(usize::from(stream))?;
         self.manifest.fast_rounds.filter(|fast| fast.update.encoded_len(values) == update.bytes())
     }

@@ -261,7 +261,7 @@ impl Shape {
     }
 
     /// Number of values of every page that a state with this control page has, in digest order.
-    pub fn page_sizes(&self, control: &ControlPage) -> Vec<usize> {
+    pub(crate) fn page_sizes(&self, control: &ControlPage) -> Vec<usize> {
         let mut sizes = self.array_sizes();
         let estimate = page_sizes(self.lengths.iter().sum());
         self.estimated(control).for_each(|_| sizes.extend(estimate.clone()));
@@ -269,13 +269,13 @@ impl Shape {
     }
 
     /// Number of values of every page of the arrays, in digest order: all that a genesis state has.
-    pub fn array_sizes(&self) -> Vec<usize> {
+    pub(crate) fn array_sizes(&self) -> Vec<usize> {
         let one: Vec<usize> = self.lengths.iter().flat_map(|length| page_sizes(*length)).collect();
         one.repeat(self.arrays)
     }
 
     /// The most pages that a state has.
-    pub fn most_pages(&self) -> usize {
+    pub(crate) fn most_pages(&self) -> usize {
         let all = self.lengths.iter().sum::<usize>().div_ceil(PAGE_VALUES);
         let estimates = usize::from(self.estimates.unwrap_or(0));
         self.array_sizes().len().saturating_add(all.saturating_mul(estimates))

@@ -199,7 +199,7 @@ impl Signer {
     }
 
     /// A secret that only this peer and `other` can know: X25519 with both keys in Montgomery form.
-    pub fn agree(&self, other: &PeerKey) -> Option<[u8; 32]> {
+    pub(crate) fn agree(&self, other: &PeerKey) -> Option<[u8; 32]> {
         let other = VerifyingKey::from_bytes(&other.0).ok()?;
         Some(other.to_montgomery().mul_clamped(self.0.to_scalar_bytes()).to_bytes())
     }

@@ -120,13 +120,13 @@ impl Positions {
     }
 
     /// Whether all of them are in `others`.
-    pub fn are_in(&self, others: &Positions) -> bool {
+    pub(crate) fn are_in(&self, others: &Positions) -> bool {
         self.without(others).is_empty()
     }
 
     /// Whether no position is repeated and no range overflows. Untrusted input must pass this check
     /// first.
-    pub fn are_distinct(&self) -> bool {
+    pub(crate) fn are_distinct(&self) -> bool {
         let mut sorted = self.0.clone();
         sorted.sort_unstable_by_key(|piece| piece.start);
         let real =

@@ -16,7 +16,6 @@ enum Exchange {
     Asynchronous,
 }
 
-#[doc(hidden)]
 impl Method {
     fn exchange(&self) -> Exchange {
         match self {
@@ -50,7 +49,7 @@ impl Method {
     }
 
     /// Whether a slot collects one update of each member after a period of local work.
-    pub fn has_periodic_slots(&self) -> bool {
+    pub(crate) fn has_periodic_slots(&self) -> bool {
         matches!(self.exchange(), Exchange::Differences | Exchange::Gradients)
     }
 

@@ -68,7 +68,7 @@ pub struct Unstable {
 
 impl Co2 {
     /// Replicated arrays: the outer parameters, their momentum, and the previous outer parameters.
-    pub const ARRAYS: usize = 3;
+    pub(crate) const ARRAYS: usize = 3;
     /// Slots that are open at a time.
     pub const WINDOW: u32 = 2;
 

@@ -14,7 +14,6 @@ use super::norm::norm;
 use super::threads::Threads;
 
 /// A site with up to a twelfth of the rows then adds at most half a typical gradient, which the others outweigh.
-#[doc(hidden)]
 pub const LONGEST_GRADIENT: f32 = 6.0;
 
 /// Writes the mean of at least one update of the values `outer` into `out`. Returns the norms and factors of their weights, and

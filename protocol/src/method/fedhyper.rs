@@ -34,7 +34,7 @@ pub enum Follows {
 
 impl Follows {
     /// Whether members need the history of rounds to train.
-    pub fn concerns_members(self) -> bool {
+    pub(crate) fn concerns_members(self) -> bool {
         self != Follows::Global
     }
 

@@ -5,7 +5,6 @@
 //! order: no fused multiply-add and nothing transcendental, so that all machines agree.
 
 pub mod aggregate;
-#[doc(hidden)]
 pub mod buffers;
 mod capabilities;
 pub(crate) mod chunk_clip;
@@ -24,14 +23,13 @@ pub mod norm;
 mod numbers;
 pub mod one_byte;
 pub(crate) mod outer_gain;
-pub mod outer_optimizer;
+pub(crate) mod outer_optimizer;
 mod outer_step;
 pub mod payload;
-pub mod robust;
-pub mod sparse_loco;
-pub mod streaming_diloco;
-pub mod tern_loco;
-#[doc(hidden)]
+pub(crate) mod robust;
+pub(crate) mod sparse_loco;
+pub(crate) mod streaming_diloco;
+pub(crate) mod tern_loco;
 pub mod threads;
 
 use bincode::{Decode, Encode};
@@ -41,7 +39,6 @@ use codec::Codec;
 
 pub use aggregate::{Aggregate, Clip, Contribution, MethodError, Rules};
 pub use co2::{Co2, Unstable};
-#[doc(hidden)]
 pub use drift::LONGEST_GRADIENT;
 pub use ef21::Ef21;
 pub use encoded_mean::EncodedMean;
@@ -50,7 +47,7 @@ pub use fedcompass::FedCompass;
 pub use name::{MethodName, UnknownMethod};
 pub use numbers::MethodNumberError;
 pub use one_byte::OneByte;
-pub use outer_optimizer::OuterOptimizer;
+pub(crate) use outer_optimizer::OuterOptimizer;
 pub use robust::{Combine, UnknownCombine};
 pub use sparse_loco::SparseLoCo;
 pub use streaming_diloco::{Overrun, StreamingDiLoCo, SyncSchedule};
@@ -257,7 +254,7 @@ impl Method {
 
     /// The number of slots for which a member leases samples: those in flight, and those it may train
     /// for while they are decided.
-    pub fn leased_slots(&self) -> u32 {
+    pub(crate) fn leased_slots(&self) -> u32 {
         match self {
             Method::TernLoCo(method) => 1 + method.overrun.max(1),
             _ => 1 + self.window(),
@@ -335,7 +332,7 @@ impl Method {
 ///
 /// A library that sets flush-to-zero on a thread would make its replica differ from all others;
 /// a driver asks this on the thread that steps the outer state, before it does.
-pub fn float_environment_is_standard() -> bool {
+pub(crate) fn float_environment_is_standard() -> bool {
     let opaque = std::hint::black_box::<f32>;
     let smallest_normal = opaque(f32::MIN_POSITIVE);
     let subnormal = opaque(smallest_normal * 0.5);

@@ -9,7 +9,7 @@ use super::codec::{Codec, CodecError};
 const LANES: usize = 16;
 
 /// The norm of the values that `bytes` decode to; infinite where the squares overflow.
-pub fn decoded_norm(codec: Codec, bytes: &[u8], values: usize) -> Result<f32, CodecError> {
+pub(crate) fn decoded_norm(codec: Codec, bytes: &[u8], values: usize) -> Result<f32, CodecError> {
     let mut sum = TreeSum::default();
     codec.for_each_block(bytes, values, |block| sum.push(block_square_sum(block)))?;
     Ok(sum.finish().sqrt())

@@ -12,7 +12,7 @@
 
 /// An outer optimizer with its hyperparameters.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum OuterOptimizer {
+pub(crate) enum OuterOptimizer {
     /// Gradient descent with Nesterov's momentum; `mu` = 0 is plain descent.
     Nesterov {
         /// Outer learning rate.
@@ -33,7 +33,7 @@ impl OuterOptimizer {
     ///
     /// Each result is rounded on its own: `b = (mu * b) + delta`, then
     /// `outer = outer - (eta * (delta + (mu * b)))`.
-    pub fn step(self, arrays: &mut [Vec<f32>], mean_delta: &[f32]) {
+    pub(crate) fn step(self, arrays: &mut [Vec<f32>], mean_delta: &[f32]) {
         assert!(arrays.iter().all(|array| array.len() == mean_delta.len()));
         match (self, arrays) {
             (OuterOptimizer::Nesterov { eta, mu }, [outer, momentum]) => {

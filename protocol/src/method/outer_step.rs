@@ -63,18 +63,18 @@ impl Method {
     }
 
     /// Whether this replicated array is initialized to the outer parameters. The others start at zero.
-    pub fn starts_as_outer(&self, array: usize) -> bool {
+    pub(crate) fn starts_as_outer(&self, array: usize) -> bool {
         array == 0 || (matches!(self, Method::Co2(_)) && array == 2)
     }
 
     /// Whether a slot without contributions changes the replicated arrays too.
-    pub fn moves_when_empty(&self) -> bool {
+    pub(crate) fn moves_when_empty(&self) -> bool {
         self.window() > 1
     }
 
     /// The replicated array that a slot's differences are relative to, if `next` is the next slot of its
     /// stream to close. With two slots open, the first is relative to the previous parameters.
-    pub fn base_array(&self, ordinal: u32, next: u32) -> usize {
+    pub(crate) fn base_array(&self, ordinal: u32, next: u32) -> usize {
         match self {
             Method::Co2(_) if ordinal == next => 2,
             _ => 0,

@@ -64,7 +64,7 @@ pub struct UnknownCombine {
 
 impl Combine {
     /// The largest fraction that may be trimmed at each end.
-    pub const MAX_TRIM: f32 = 0.49;
+    pub(crate) const MAX_TRIM: f32 = 0.49;
 
     /// Whether its parameters are within their bounds.
     pub fn is_possible(self) -> bool {

@@ -40,10 +40,10 @@ pub struct SparseLoCo {
 
 impl SparseLoCo {
     /// Replicated arrays: the outer parameters.
-    pub const ARRAYS: usize = 1;
+    pub(crate) const ARRAYS: usize = 1;
     /// The paper's codec: the 64 largest of each 4096 values, in 2 bits. (The paper's chunks are tiles of
     /// 64 x 64 of a matrix, ours are runs of the flat fragment.)
-    pub const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: true });
+    pub(crate) const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: true });
 
     /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {

@@ -91,12 +91,12 @@ impl SyncSchedule {
 
 impl StreamingDiLoCo {
     /// Replicated arrays per fragment: outer parameters, outer momentum.
-    pub const ARRAYS: usize = 2;
+    pub(crate) const ARRAYS: usize = 2;
     /// The longest period and the largest number of steps anywhere in the method.
     pub const MAX_STEPS: u32 = 1 << 20;
 
     /// The outer optimizer.
-    pub fn outer_optimizer(&self) -> OuterOptimizer {
+    pub(crate) fn outer_optimizer(&self) -> OuterOptimizer {
         OuterOptimizer::Nesterov { eta: self.eta, mu: self.mu }
     }
 
@@ -141,13 +141,13 @@ impl StreamingDiLoCo {
 }
 
 /// Turns a copy of theta into `outer - theta`: the difference, old minus new, which is a descent direction.
-pub fn to_difference(theta: &mut [f32], outer: &[f32]) {
+pub(crate) fn to_difference(theta: &mut [f32], outer: &[f32]) {
     assert_eq!(theta.len(), outer.len());
     theta.iter_mut().zip(outer).for_each(|(theta, outer)| *theta = outer - *theta);
 }
 
 /// `theta <- alpha theta + (1 - alpha) outer`; 1 leaves theta and 0 copies outer, bit for bit.
-pub fn merge(theta: &mut [f32], outer: &[f32], alpha: f32) {
+pub(crate) fn merge(theta: &mut [f32], outer: &[f32], alpha: f32) {
     assert_eq!(theta.len(), outer.len());
     if alpha == 1.0 {
         return;

@@ -48,7 +48,7 @@ pub struct TernLoCo {
 
 impl TernLoCo {
     /// Replicated arrays: the outer parameters.
-    pub const ARRAYS: usize = 1;
+    pub(crate) const ARRAYS: usize = 1;
 
     /// Appends the update to the empty `sent`, leaves the rest in `residual`, and turns `theta` into the anchor. `outer` comes in
     /// pages, each with its place. An error clears the residual.

@@ -23,13 +23,23 @@ const WORDS: usize = 12;
 const BATCH: usize = 256;
 
 /// The outer parameters of every fragment.
-pub fn genesis_outer(seed: [u8; 32], scale: f32, tensors: &[Tensor], layout: &Layout) -> Vec<Vec<f32>> {
+pub(crate) fn genesis_outer(
+    seed: [u8; 32],
+    scale: f32,
+    tensors: &[Tensor],
+    layout: &Layout,
+) -> Vec<Vec<f32>> {
     let fragments = layout.fragments.iter();
     fragments.map(|fragment| genesis_fragment(seed, scale, tensors, fragment)).collect()
 }
 
 /// The outer parameters of one fragment, for models that are not held in memory at once.
-pub fn genesis_fragment(seed: [u8; 32], scale: f32, tensors: &[Tensor], fragment: &Fragment) -> Vec<f32> {
+pub(crate) fn genesis_fragment(
+    seed: [u8; 32],
+    scale: f32,
+    tensors: &[Tensor],
+    fragment: &Fragment,
+) -> Vec<f32> {
     let residual = scale / ((2 * layers(tensors)) as f32).sqrt();
     let mut values = Vec::with_capacity(fragment.len as usize);
     for piece in &fragment.pieces {

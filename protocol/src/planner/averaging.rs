@@ -18,7 +18,6 @@ const OUTER_STEP: [u64; 2] = [25, 4];
 
 /// The time for a slot of a fragment with this many values. A peer that applies a result reads no `updates`. An exact
 /// mean is not estimated, and takes no time.
-#[doc(hidden)]
 pub fn averaging_time(manifest: &Manifest, values: u64, updates: u64) -> Span {
     let Some((codec, _)) = manifest.method.averaged_codec().zip(manifest.combine.encoding()) else {
         return Span::ZERO;

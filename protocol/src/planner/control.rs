@@ -91,7 +91,7 @@ pub(super) fn messages(manifest: &Manifest, peers: &Peers, selected: u32) -> Slo
 
 impl SlotMessages {
     /// What each role sends and receives; `again` if announcements are sent twice.
-    pub fn bytes(&self, peers: &Peers, again: bool) -> ByRole<MessageBytes> {
+    pub(super) fn bytes(&self, peers: &Peers, again: bool) -> ByRole<MessageBytes> {
         let [contributors, voters, all] = [peers.contributors, peers.voters, peers.count()].map(f64::from);
         let share = self.drawn / contributors;
         let announcement = if again { 2.0 * self.announcement } else { self.announcement };
@@ -128,7 +128,7 @@ impl SlotMessages {
     }
 
     /// A block with its certificate, as the chain holds it.
-    pub fn block(&self) -> f64 {
+    pub(super) fn block(&self) -> f64 {
         self.block
     }
 }

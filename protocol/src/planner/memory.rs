@@ -63,13 +63,11 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
 }
 
 /// The node's own part of [`memory`], if a GPU or another process trains.
-#[doc(hidden)]
 pub fn memory_without_engine(manifest: &Manifest, selected: u32) -> Memory {
     with_engine(manifest, selected, None)
 }
 
 /// The memory of a peer that does not train. The system can drop the pages of a frozen base model, so those do not count.
-#[doc(hidden)]
 pub fn memory_to_follow(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     let mut memory = memory_without_engine(manifest, selected);
     if !manifest.model.is_external() {
@@ -80,7 +78,6 @@ pub fn memory_to_follow(manifest: &Manifest, selected: u32, threads: u32) -> Mem
 }
 
 /// The bytes beyond [`memory`] with which the CPU engine keeps all activations instead of recomputing them.
-#[doc(hidden)]
 pub fn memory_without_recomputation(manifest: &Manifest, threads: u32) -> u64 {
     let Some(model) = manifest.model.language() else { return 0 };
     let (blocks, rows) = (Blocks::of(&model.family), rows(manifest));

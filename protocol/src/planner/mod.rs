@@ -21,7 +21,6 @@
 
 mod advice;
 mod averaging;
-#[allow(unreachable_pub)]
 mod control;
 mod deliveries;
 mod disk;
@@ -35,21 +34,15 @@ mod tests;
 mod timed;
 
 pub use advice::{Advice, MEASURED, measured_loss, recommend};
-#[doc(hidden)]
 pub use averaging::averaging_time;
 pub use disk::Disk;
-#[doc(hidden)]
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
-#[doc(hidden)]
 pub use memory::{memory_to_follow, memory_without_engine, memory_without_recomputation};
-#[doc(hidden)]
 pub use pace::blocked_seconds;
 pub use pace::{ON_A_LINE, Pace};
-#[doc(hidden)]
 pub use path::LossyPath;
-#[doc(hidden)]
 pub use period::ShortenedPeriod;
 
 use crate::agreed::manifest::{Manifest, Pacing};
@@ -245,7 +238,6 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
 }
 
 /// Plans a session whose messages take no bandwidth and whose exchanges block no training, as in the simulator.
-#[doc(hidden)]
 pub fn plan_of_blobs(manifest: &Manifest, around: &Circumstances) -> Plan {
     plan_with(manifest, around, false)
 }
@@ -323,7 +315,6 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, has_overheads: bool) -
 }
 
 /// Whether the voters will find their links fast enough to forward the updates and to serve the results.
-#[doc(hidden)]
 pub fn has_fast_voters(manifest: &Manifest, Circumstances { peers, lines, .. }: &Circumstances) -> bool {
     let [voter, usual] = [lines.voter, lines.contributor].map(|line| line.up.limit().unwrap_or(u64::MAX));
     manifest.fast_voters

@@ -51,7 +51,6 @@ const BLOCK: f64 = 1.0;
 const BLOCKING: [f64; 2] = [4.0, 7.0];
 
 /// The seconds of each round in which a member that trains during exchanges takes no steps.
-#[doc(hidden)]
 pub fn blocked_seconds(manifest: &Manifest) -> f64 {
     let nanoseconds = BLOCKING[usize::from(manifest.model.is_external())];
     if manifest.trains_during_exchanges() {

@@ -11,7 +11,6 @@ const CARRIED: [(f64, f64); 5] = [(0.0, 1.0), (0.05, 0.94), (0.1, 0.8), (0.2, 0.
 const TRIPS: f64 = 13.0;
 
 /// A path that loses packets at random.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct LossyPath {
     /// The share of the packets that is lost in each direction.

@@ -10,7 +10,6 @@ use crate::basics::time::Span;
 
 /// A period that the deadline cuts short.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ShortenedPeriod {
     /// The steps that the manifest asks for.
     pub period: u64,

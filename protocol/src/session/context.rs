@@ -110,7 +110,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(
+    pub(super) fn new(
         now: Time,
         charter: Arc<Charter>,
         signer: Signer,
@@ -139,11 +139,11 @@ impl Context {
         }
     }
 
-    pub fn ground(&self) -> Ground<'_> {
+    pub(super) fn ground(&self) -> Ground<'_> {
         Ground { charter: &self.charter, state: &self.state, head: self.head }
     }
 
-    pub fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> Scope {
         self.ground().scope()
     }
 
@@ -151,45 +151,45 @@ impl Context {
         Parent { state: &self.state, hash: self.head }
     }
 
-    pub fn height(&self) -> Height {
+    pub(super) fn height(&self) -> Height {
         self.state.control.height
     }
 
     /// Whether the head is the session's last block.
-    pub fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.charter.is_complete(&self.state.control)
     }
 
     /// Whether a coordinator accepts updates asynchronously (FedCompass).
-    pub fn is_federated(&self) -> bool {
+    pub(super) fn is_federated(&self) -> bool {
         self.state.control.coordination().is_some()
     }
 
-    pub fn is_elected(&self) -> bool {
+    pub(super) fn is_elected(&self) -> bool {
         matches!(self.charter.manifest.committee, Committee::Elected { .. })
     }
 
-    pub fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         self.state.control.index_of(&self.me).is_some()
     }
 
-    pub fn counts_me(&self, closing: &Closing) -> bool {
+    pub(crate) fn counts_me(&self, closing: &Closing) -> bool {
         let me = self.state.control.index_of(&self.me);
         closing.counted.iter().any(|counted| Some(usize::from(counted.member)) == me)
     }
 
     /// Plans a new block on the head.
-    pub fn compose(&self, items: &mut Vec<Item>) -> Result<Plan, transition::Invalid> {
+    pub(crate) fn compose(&self, items: &mut Vec<Item>) -> Result<Plan, transition::Invalid> {
         transition::compose(&self.charter, self.parent(), items)
     }
 
     /// Checks a block's place and items on the head.
-    pub fn plan(&self, block: &Block) -> Result<Plan, transition::Invalid> {
+    pub(super) fn plan(&self, block: &Block) -> Result<Plan, transition::Invalid> {
         transition::continues(self.parent(), block)?;
         transition::check(&self.charter, self.parent(), &block.items)
     }
 
-    pub fn is_voter(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         match self.adopted_reset() {
             Some(reset) => reset.content.seats.contains(&self.me),
             None => self.state.control.seat_of(&self.me).is_some(),
@@ -197,11 +197,11 @@ impl Context {
     }
 
     /// The voters of the next height.
-    pub fn voters(&self) -> &[PeerKey] {
+    pub(super) fn voters(&self) -> &[PeerKey] {
         self.adopted_reset().map_or(&self.state.control.seats, |reset| &reset.content.seats)
     }
 
-    pub fn seats(&self) -> Seats {
+    pub(super) fn seats(&self) -> Seats {
         let quorum = self.charter.manifest.committee.quorum_rule();
         let control = &self.state.control;
         let keys = self.voters().to_vec();
@@ -221,7 +221,7 @@ impl Context {
     }
 
     /// The reset that the next block begins with.
-    pub fn adopted_reset(&self) -> Option<&Signed<Reset>> {
+    pub(crate) fn adopted_reset(&self) -> Option<&Signed<Reset>> {
         self.reset.as_ref().filter(|reset| {
             let Reset { generation, height, parent, .. } = reset.content;
             generation > self.state.control.generation
@@ -230,41 +230,41 @@ impl Context {
         })
     }
 
-    pub fn may_reset(&self, key: PeerKey) -> bool {
+    pub(crate) fn may_reset(&self, key: PeerKey) -> bool {
         self.charter.resetter(&self.state.control) == Some(key)
     }
 
     /// The voters of the next height that have neither left nor been banned.
-    pub fn remaining_voters(&self) -> Vec<PeerKey> {
+    pub(super) fn remaining_voters(&self) -> Vec<PeerKey> {
         let remains =
             |key: &PeerKey| self.adopted_reset().is_some() || self.state.control.seat_of(key).is_some();
         self.voters().iter().copied().filter(remains).collect()
     }
 
     /// The generation of votes on the next height.
-    pub fn generation(&self) -> u32 {
+    pub(super) fn generation(&self) -> u32 {
         let control = &self.state.control;
         self.adopted_reset().map_or(control.generation, |reset| reset.content.generation)
     }
 
-    pub fn vote_scope(&self) -> Scope {
+    pub(crate) fn vote_scope(&self) -> Scope {
         Scope { session: self.charter.session, generation: self.generation() }
     }
 
     /// Whether a quorum of the head's voters certified a later block.
-    pub fn is_certified(&self, certified: &CertifiedBlock) -> bool {
+    pub(super) fn is_certified(&self, certified: &CertifiedBlock) -> bool {
         Mutant::BelievesCertificates.lives()
             || Sitting::of(&self.state.control).certifies(&self.charter, certified)
     }
 
     /// The voters that sign the certificate of the block after the head.
-    pub fn certifiers<'a>(&'a self, certified: &'a CertifiedBlock) -> &'a [PeerKey] {
+    pub(crate) fn certifiers<'a>(&'a self, certified: &'a CertifiedBlock) -> &'a [PeerKey] {
         let seats = &self.state.control.seats;
         certified.block.reset().map_or(seats, |reset| &reset.content.seats)
     }
 
     /// Records a message from a voter. Former voters are forgotten.
-    pub fn hear(&mut self, now: Time, voter: PeerKey) {
+    pub(super) fn hear(&mut self, now: Time, voter: PeerKey) {
         if self.heard_at.len() >= MAX_SEATS && !self.heard_at.contains_key(&voter) {
             let voters: BTreeSet<PeerKey> = self.voters().iter().copied().collect();
             self.heard_at.retain(|key, _| voters.contains(key));
@@ -273,40 +273,40 @@ impl Context {
     }
 
     /// Whether a voter sent a message recently.
-    pub fn speaks(&self, now: Time, key: &PeerKey) -> bool {
+    pub(crate) fn speaks(&self, now: Time, key: &PeerKey) -> bool {
         let heard = self.heard_at.get(key).is_some_and(|at| now.since(*at) < SILENT);
         heard && self.connected.contains(key)
     }
 
     /// The other voters that can be reached.
-    pub fn other_voters(&self) -> Vec<PeerKey> {
+    pub(crate) fn other_voters(&self) -> Vec<PeerKey> {
         self.voters().iter().filter(|key| **key != self.me && self.connected.contains(key)).copied().collect()
     }
 
     /// A pseudorandom number for a key and a topic. It differs between peers, so that they make different choices.
-    pub fn rank(&self, key: &PeerKey, topic: &Hash) -> Hash {
+    pub(super) fn rank(&self, key: &PeerKey, topic: &Hash) -> Hash {
         Hash::of([self.me.0, key.0, topic.0].as_flattened())
     }
 
     /// Puts keys into the order of their ranks.
-    pub fn shuffle(&self, keys: &mut [PeerKey], topic: &Hash) {
+    pub(super) fn shuffle(&self, keys: &mut [PeerKey], topic: &Hash) {
         keys.sort_by_cached_key(|key| self.rank(key, topic));
     }
 
     /// Whether voters download an update from those that it was pushed to, and not from its author.
-    pub fn voters_forward(&self) -> bool {
+    pub(crate) fn voters_forward(&self) -> bool {
         self.charter.manifest.forwarding || self.state.control.has_fast_voters()
     }
 
     /// The other voters that can be reached, in the order of their ranks.
-    pub fn shuffled_voters(&self, topic: &Hash) -> Vec<PeerKey> {
+    pub(crate) fn shuffled_voters(&self, topic: &Hash) -> Vec<PeerKey> {
         let mut voters = self.other_voters();
         self.shuffle(&mut voters, topic);
         voters
     }
 
     /// The silent voters, if the others do not form a quorum.
-    pub fn absence(&self, now: Time) -> Option<Absence> {
+    pub(super) fn absence(&self, now: Time) -> Option<Absence> {
         let (voters, needed) = (self.remaining_voters(), self.charter.quorum(self.voters().len()));
         let away = voters.iter().filter(|key| **key != self.me && !self.speaks(now, key));
         let away: Vec<_> = away.map(|key| (*key, self.heard_at.get(key).copied())).collect();
@@ -314,41 +314,41 @@ impl Context {
     }
 
     /// Whether a quorum of voters sent messages recently.
-    pub fn hears_quorum(&self, now: Time) -> bool {
+    pub(crate) fn hears_quorum(&self, now: Time) -> bool {
         // What was certified a moment ago was decided by a quorum.
         now.since(self.head_at) < SILENT || self.absence(now).is_none()
     }
 
     /// Queues an output.
-    pub fn output(&mut self, output: Output) {
+    pub(super) fn output(&mut self, output: Output) {
         if output.is_notice() { &mut self.notices } else { &mut self.outputs }.push_back(output);
     }
 
-    pub fn event(&mut self, event: Event) {
+    pub(super) fn event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
 
-    pub fn warn(&mut self, text: String) {
+    pub(super) fn warn(&mut self, text: String) {
         self.event(Event::Warning(text));
     }
 
-    pub fn send(&mut self, to: Vec<PeerKey>, message: Message) {
+    pub(super) fn send(&mut self, to: Vec<PeerKey>, message: Message) {
         if !to.is_empty() {
             self.output(Output::Send { to, message });
         }
     }
 
     /// Has a record written, durably before anything that follows.
-    pub fn persist(&mut self, record: Record) {
+    pub(super) fn persist(&mut self, record: Record) {
         self.outputs.push_back(Output::Persist { sync: true, record });
     }
 
     /// The download time of these pages at the session's minimum bandwidth.
-    pub fn longest_download<'a>(&self, pages: impl Iterator<Item = &'a Page>) -> Span {
+    pub(crate) fn longest_download<'a>(&self, pages: impl Iterator<Item = &'a Page>) -> Span {
         Span::seconds(page_bytes(pages) / self.charter.manifest.slowest_link.max(1) + 1)
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(super) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
         report_size(to, "voters heard", self.heard_at.len(), MAX_SEATS);
         report_size(
@@ -361,7 +361,7 @@ impl Context {
     }
 
     /// Slots that are open at one time.
-    pub fn slots_at_most(&self) -> usize {
+    pub(crate) fn slots_at_most(&self) -> usize {
         let method = &self.charter.manifest.method;
         // Without slots, an update is announced like a contribution.
         usize::from(method.streams()) * method.window().max(1) as usize
@@ -373,12 +373,12 @@ impl Context {
     }
 
     /// Blobs that are known to be in the store: as many were pushed here before they are announced.
-    pub fn held_at_most(&self) -> usize {
+    pub(crate) fn held_at_most(&self) -> usize {
         2 * self.announced_at_most() + MAX_PENDING + MAX_BLOBS_AHEAD
     }
 
     /// Blobs that may be asked for at one time.
-    pub fn fetched_at_most(&self) -> usize {
+    pub(crate) fn fetched_at_most(&self) -> usize {
         let of_blocks = (MAX_CHECKING + 1) * limits::BLOBS;
         self.announced_at_most() + self.charter.shape().most_pages() + of_blocks + MAX_BLOBS_AHEAD
     }

@@ -384,7 +384,6 @@ pub enum Event {
     /// Something is wrong that the session survives.
     Warning(String),
     /// The metrics of a running session's model on the validation samples of this many sites together.
-    #[doc(hidden)]
     Validated {
         /// The number of sites.
         sites: usize,
@@ -392,7 +391,6 @@ pub enum Event {
         metrics: super::message::Validation,
     },
     /// A member has declared that it adds noise. The driver reports it.
-    #[doc(hidden)]
     AddsNoise {
         /// The member.
         member: PeerKey,
@@ -407,7 +405,6 @@ pub enum Event {
         target: Height,
     },
     /// The owner has changed the session. A ban is reported as [`Event::Revoked`].
-    #[doc(hidden)]
     Changed {
         /// The height of the block that has the change.
         height: Height,

@@ -25,32 +25,20 @@
 //! After every input, each part does what has become possible: follow and decide for as long as the
 //! chain advances, then collect, restart, one_byte, contribute and participation.
 
-#[allow(unreachable_pub)]
-#[doc(hidden)]
 pub mod collect;
-#[allow(unreachable_pub)]
 mod context;
-#[allow(unreachable_pub)]
 pub mod contribute;
-#[allow(unreachable_pub)]
-#[doc(hidden)]
 pub mod decide;
 pub mod event;
 mod flow;
-#[allow(unreachable_pub)]
-#[doc(hidden)]
 pub mod follow;
 mod ground;
 mod machines;
 pub mod message;
 mod obstacle;
-#[allow(unreachable_pub)]
-#[doc(hidden)]
 pub mod one_byte;
-#[allow(unreachable_pub)]
 mod participation;
 mod readiness;
-#[allow(unreachable_pub)]
 mod restart;
 mod status;
 
@@ -74,9 +62,7 @@ use restart::Restart;
 
 pub use collect::priorities::{LONGEST_WAIT, Priorities};
 pub use context::{Absence, Options, WRITES_PER_DAY};
-#[doc(hidden)]
 pub use contribute::release::{Hold, ReleaseRule};
-#[doc(hidden)]
 pub use message::credit;
 pub use obstacle::Obstacle;
 pub use status::Status;
@@ -149,7 +135,6 @@ impl Session {
     }
 
     /// Holds back every update until it has this many new samples, also where a round would be cut short. Call it before the first input.
-    #[doc(hidden)]
     pub fn require_samples(&mut self, samples: u64) {
         self.contribute.training.require_samples(samples);
     }
@@ -166,13 +151,11 @@ impl Session {
     }
 
     /// Measures the validation loss regularly while the session runs. Call it before the first input.
-    #[doc(hidden)]
     pub fn validate_regularly(&mut self) {
         self.contribute.orders.validations.enable(&self.cx);
     }
 
     /// Restricts among which members this peer releases updates. Call it before the first input.
-    #[doc(hidden)]
     pub fn set_release_rule(&mut self, rule: ReleaseRule) {
         self.contribute.masks.expect(&self.cx, rule.expected());
         self.contribute.release = rule;
@@ -180,7 +163,6 @@ impl Session {
     }
 
     /// Why the release rule holds back this peer's updates, if it does.
-    #[doc(hidden)]
     pub fn hold(&self) -> Option<Hold> {
         self.contribute.release.hold(&self.cx)
     }

@@ -50,20 +50,17 @@ pub struct Status {
 
 impl Session {
     /// The members' totals. The driver stores them, and exchanges them with the voters.
-    #[doc(hidden)]
     pub fn credit(&mut self) -> &mut super::credit::Credit {
         &mut self.follow.credit
     }
 
     /// The changes that this peer's user wants, as one list. Some may be in effect already. The driver asks for them again after a
     /// restart.
-    #[doc(hidden)]
     pub fn pending_changes(&self) -> impl Iterator<Item = &Vec<Change>> {
         std::iter::once(&self.decide.pending.changes.wanted).filter(|wanted| !wanted.is_empty())
     }
 
     /// Charges a copy of the state to the daily budget of writes, if that allows one now.
-    #[doc(hidden)]
     pub fn may_keep_state(&mut self, now: Time) -> bool {
         self.cx.writes.keep_state(now, super::context::page_bytes(self.cx.state.pages()))
     }
@@ -114,13 +111,11 @@ impl Session {
     }
 
     /// Whether the message can be gossiped without a removed member being able to read it.
-    #[doc(hidden)]
     pub fn may_gossip(&self, message: &Message) -> bool {
         self.follow.ciphers.may_gossip(&self.cx, message)
     }
 
     /// The latest secret of a closed session's gossip, which a driver stores for [`Session::restore_circle`].
-    #[doc(hidden)]
     pub fn circle(&self) -> Option<&Signed<Circle>> {
         self.follow.ciphers.statement()
     }

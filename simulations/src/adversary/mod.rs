@@ -29,7 +29,6 @@ use site::Site;
 
 /// What the coordinator tries. Its victim is the member with the highest key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Attack {
     /// It follows the protocol for two rounds.
     None,
@@ -49,7 +48,6 @@ pub enum Attack {
 
 /// How the honest sites behave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sites {
     /// As the product does by default.
     Default,
@@ -76,7 +74,6 @@ pub struct Trial {
 
 /// The result of an attack.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outcome {
     /// How many honest sites have an update that the coordinator can derive.
     pub exposed: usize,

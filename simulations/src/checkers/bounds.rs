@@ -8,13 +8,13 @@ use driftless_protocol::basics::holdings::Holding;
 use driftless_protocol::session::Session;
 
 /// The bounds are checked after one in this many inputs.
-pub const EVERY: u32 = 16;
+pub(crate) const EVERY: u32 = 16;
 
 /// Checks all of a session's collections.
 ///
 /// # Errors
 /// A collection exceeds its bound.
-pub fn observe(session: &Session) -> Result<(), String> {
+pub(crate) fn observe(session: &Session) -> Result<(), String> {
     let mut first = Ok(());
     session.holdings(&mut |holding| {
         if first.is_ok() {
@@ -32,7 +32,7 @@ fn within(Holding { name, length, bound }: Holding) -> Result<(), String> {
 ///
 /// # Errors
 /// The previous command has not finished.
-pub fn ordered(under_way: u32) -> Result<(), String> {
+pub(crate) fn ordered(under_way: u32) -> Result<(), String> {
     if under_way == 0 {
         Ok(())
     } else {

@@ -107,7 +107,7 @@ impl Caps {
     ///
     /// # Errors
     /// If those are too many, or one of them is named twice or is itself.
-    pub fn offered(by: PeerKey, to: &[PeerKey], copies: usize) -> Result<(), String> {
+    pub(crate) fn offered(by: PeerKey, to: &[PeerKey], copies: usize) -> Result<(), String> {
         let distinct: BTreeSet<&PeerKey> = to.iter().collect();
         if copies > COPIES {
             return Err(format!("a contribution is pushed to {copies} peers"));
@@ -122,7 +122,7 @@ impl Caps {
     ///
     /// # Errors
     /// If it did not give up a fetch of it.
-    pub fn arrived_again(&self, now: Time, from: usize, to: usize, root: Hash) -> Result<(), String> {
+    pub(crate) fn arrived_again(&self, now: Time, from: usize, to: usize, root: Hash) -> Result<(), String> {
         let given_up = self.given_up.get(&to).is_some_and(|given_up| given_up.contains(&root));
         let twins = self.made_again.contains(&root);
         match given_up || twins || self.failed.is_some_and(|failed| now.since(failed) < AGAIN) {
@@ -144,12 +144,12 @@ impl Caps {
     }
 
     /// A peer gives up fetches.
-    pub fn gave_up(&mut self, peer: usize, roots: &[Hash]) {
+    pub(crate) fn gave_up(&mut self, peer: usize, roots: &[Hash]) {
         self.given_up.entry(peer).or_default().extend(roots);
     }
 
     /// A peer starts or restarts.
-    pub fn begins(&mut self, peer: usize, now: Time) {
+    pub(crate) fn begins(&mut self, peer: usize, now: Time) {
         self.given_up.remove(&peer);
         self.stopping.remove(&peer);
         for write in [Write::Snapshot, Write::Checkpoint] {
@@ -158,7 +158,7 @@ impl Caps {
     }
 
     /// A peer's user stops it.
-    pub fn stops(&mut self, peer: usize) {
+    pub(crate) fn stops(&mut self, peer: usize) {
         self.stopping.insert(peer);
     }
 
@@ -166,7 +166,7 @@ impl Caps {
     ///
     /// # Errors
     /// The write came too early.
-    pub fn wrote(
+    pub(crate) fn wrote(
         &mut self,
         peer: usize,
         write: Write,

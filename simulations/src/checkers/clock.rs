@@ -61,7 +61,7 @@ impl Clock {
     }
 
     /// A peer wrote a block of this height durably.
-    pub fn wrote(&mut self, key: PeerKey, height: Height) {
+    pub(crate) fn wrote(&mut self, key: PeerKey, height: Height) {
         let stand = self.peers.entry(key).or_default();
         stand.durable = stand.durable.max(height);
     }
@@ -75,7 +75,7 @@ impl Clock {
     ///
     /// # Errors
     /// It had durably written a later block.
-    pub fn begins(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
+    pub(crate) fn begins(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
         let durable = self.peers.get(&key).map_or(0, |stand| stand.durable);
         self.peers.insert(key, Stand { told: Time(0), end, durable });
         if end < durable {

@@ -10,7 +10,7 @@ use driftless_protocol::basics::identity::{Domain, Scope};
 ///
 /// # Errors
 /// Whose contribution is not its own, or was taken against other parameters.
-pub fn observe(charter: &Charter, before: &State, block: &Block) -> Result<(), String> {
+pub(crate) fn observe(charter: &Charter, before: &State, block: &Block) -> Result<(), String> {
     let scope = Scope { session: charter.session, generation: block.generation };
     for arrival in block.arrivals() {
         if !arrival.update.holds(Domain::Announcement, scope) {

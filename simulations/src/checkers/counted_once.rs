@@ -28,7 +28,7 @@ impl CountedOnce {
     ///
     /// # Errors
     /// What was counted twice.
-    pub fn observe(&mut self, before: &ControlPage, block: &Block) -> Result<(), String> {
+    pub(crate) fn observe(&mut self, before: &ControlPage, block: &Block) -> Result<(), String> {
         block.closings().try_for_each(|closing| self.closing(before, closing))?;
         if block.rollback().is_some() {
             // The updates that were waiting must never be merged.
@@ -54,7 +54,7 @@ impl CountedOnce {
     ///
     /// # Errors
     /// How many are lost.
-    pub fn waited_with(&self, after: &ControlPage) -> Result<(), String> {
+    pub(crate) fn waited_with(&self, after: &ControlPage) -> Result<(), String> {
         let Some(known) = after.coordination() else { return Ok(()) };
         let (kept, open) =
             (known.schedule.pending().count(), self.updates.values().filter(|merged| !**merged).count());

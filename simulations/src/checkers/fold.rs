@@ -39,7 +39,7 @@ impl Fold {
 
     /// The contributions that the last block aggregated, with their weights.
     #[must_use]
-    pub fn aggregations(&self) -> &[Aggregation] {
+    pub(crate) fn aggregations(&self) -> &[Aggregation] {
         &self.aggregations
     }
 
@@ -47,7 +47,7 @@ impl Fold {
     ///
     /// # Errors
     /// If it does not continue the chain, or leads to another digest.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         certified: &CertifiedBlock,
         read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,

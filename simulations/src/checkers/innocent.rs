@@ -39,7 +39,7 @@ impl Innocent {
     ///
     /// # Errors
     /// It bars itself without a reason.
-    pub fn persisted(&self, key: PeerKey, record: &Record) -> Result<(), String> {
+    pub(crate) fn persisted(&self, key: PeerKey, record: &Record) -> Result<(), String> {
         match record {
             Record::Bar(Some(bar)) if !bar.lifted && !self.restored.contains(&key) => {
                 Err(format!("it stopped signing although its disk lost nothing: {}", bar.reason))

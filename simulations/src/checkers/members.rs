@@ -41,7 +41,7 @@ impl Members {
     ///
     /// # Errors
     /// If the members after it may not be those.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         before: &ControlPage,
         block: &Block,

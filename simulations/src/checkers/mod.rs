@@ -1,28 +1,18 @@
 //! The invariant checkers, which run at every step of every simulation. Each invariant has its own file.
 
-#[allow(unreachable_pub)]
 mod bounds;
 mod branches;
-#[allow(unreachable_pub)]
 mod caps;
-#[allow(unreachable_pub)]
 mod clock;
-#[allow(unreachable_pub)]
 mod contributions;
 mod counted_once;
 mod fold;
-#[allow(unreachable_pub)]
 mod influence;
-#[allow(unreachable_pub)]
 mod innocent;
-#[allow(unreachable_pub)]
 mod members;
-#[allow(unreachable_pub)]
 mod one_digest;
-#[allow(unreachable_pub)]
 mod progress;
 mod quorum;
-#[allow(unreachable_pub)]
 mod seats;
 mod secrecy;
 mod signed_once;
@@ -134,7 +124,7 @@ impl Promise {
 
 /// All checkers of a simulation.
 #[derive(Debug)]
-pub struct Checkers {
+pub(crate) struct Checkers {
     charter: Arc<Charter>,
     one_digest: OneDigest,
     counted_once: CountedOnce,
@@ -239,7 +229,7 @@ impl Checkers {
     ///
     /// # Errors
     /// Its head is below a block that it wrote durably.
-    pub fn begins(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
+    pub(crate) fn begins(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
         let begins = self.clock.begins(key, session.chain_end());
         begins.map_err(|what| Promise::Clock.broken(what))
     }
@@ -253,7 +243,7 @@ impl Checkers {
     }
 
     /// A block that a peer wrote is durable.
-    pub fn durable(&mut self, key: PeerKey, height: Height) {
+    pub(crate) fn durable(&mut self, key: PeerKey, height: Height) {
         self.clock.wrote(key, height);
     }
 
@@ -261,7 +251,7 @@ impl Checkers {
     ///
     /// # Errors
     /// The record violates an invariant.
-    pub fn persisted(
+    pub(crate) fn persisted(
         &mut self,
         by: PeerKey,
         record: &Record,
@@ -329,7 +319,7 @@ impl Checkers {
     /// # Errors
     /// It differs from another peer's at that height, its chain went back, or a collection exceeds its
     /// bound.
-    pub fn state_reached(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
+    pub(crate) fn state_reached(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
         let state = session.state();
         let broken = |what| Promise::OneDigest.broken(what);
         if !self.branches.has_forked {
@@ -361,7 +351,7 @@ impl Checkers {
     ///
     /// # Errors
     /// The previous command has not finished.
-    pub fn ordered(under_way: u32) -> Result<(), Broken> {
+    pub(crate) fn ordered(under_way: u32) -> Result<(), Broken> {
         bounds::ordered(under_way).map_err(|what| Promise::Bounds.broken(what))
     }
 

@@ -21,7 +21,7 @@ impl OneDigest {
     ///
     /// # Errors
     /// If another block of its height is certified, or one below it is missing everywhere.
-    pub fn observe_block(&mut self, block: &Block) -> Result<(), String> {
+    pub(crate) fn observe_block(&mut self, block: &Block) -> Result<(), String> {
         let (hash, index) = (block.hash(), block.height as usize - 1);
         match self.chain.get(index) {
             Some((known, _)) if *known == hash => Ok(()),

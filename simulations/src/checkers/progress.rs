@@ -96,13 +96,13 @@ impl Progress {
     }
 
     /// A fault began or ended.
-    pub fn disturbed(&mut self, now: Time) {
+    pub(crate) fn disturbed(&mut self, now: Time) {
         self.disturbed = now;
         self.set_due();
     }
 
     /// A peer comes back with an older copy of its folder.
-    pub fn returns(&mut self) {
+    pub(crate) fn returns(&mut self) {
         self.returns = true;
         self.set_due();
     }
@@ -113,7 +113,7 @@ impl Progress {
     }
 
     /// The longest wait for a height, in thousandths of the bound that held for it.
-    pub fn fullest(&self) -> u64 {
+    pub(crate) fn fullest(&self) -> u64 {
         self.fullest
     }
 

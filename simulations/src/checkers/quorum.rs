@@ -27,7 +27,7 @@ impl Quorum {
     ///
     /// # Errors
     /// If too few of them signed it.
-    pub fn observe(&mut self, certified: &CertifiedBlock, seats: &[PeerKey]) -> Result<(), String> {
+    pub(crate) fn observe(&mut self, certified: &CertifiedBlock, seats: &[PeerKey]) -> Result<(), String> {
         if !self.right.insert(Hash::of(&wire::encode(certified))) {
             return Ok(());
         }

@@ -51,7 +51,7 @@ impl Seats {
     ///
     /// # Errors
     /// If they may not be those.
-    pub fn observe(&mut self, before: &ControlPage, block: &Block) -> Result<Vec<PeerKey>, String> {
+    pub(crate) fn observe(&mut self, before: &ControlPage, block: &Block) -> Result<Vec<PeerKey>, String> {
         let named = block.items.iter().find_map(|item| match item {
             Item::Seats(seating) => Some(seating.seats.clone()),
             _ => None,

@@ -44,7 +44,7 @@ impl SignedOnce {
     }
 
     /// Whether this peer's delivered statements must be tracked.
-    pub fn listens_to(&self, key: &PeerKey) -> bool {
+    pub(crate) fn listens_to(&self, key: &PeerKey) -> bool {
         self.heard.contains_key(key)
     }
 
@@ -63,7 +63,7 @@ impl SignedOnce {
     ///
     /// # Errors
     /// If it said something else before.
-    pub fn observe(&mut self, by: PeerKey, generation: u32, message: &Message) -> Result<(), String> {
+    pub(crate) fn observe(&mut self, by: PeerKey, generation: u32, message: &Message) -> Result<(), String> {
         let Some((author, subject, content)) = statement(message) else { return Ok(()) };
         if author != by {
             return Ok(());

@@ -67,7 +67,7 @@ impl CpuEngine {
     ///
     /// # Errors
     /// The engine does not support the model, or the files cannot be read.
-    pub fn on_files(
+    pub(crate) fn on_files(
         charter: &Charter,
         files: &[PathBuf],
         threads: usize,

@@ -15,9 +15,8 @@ use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Eva
 
 pub use cost::{CostEngine, CostModel, LossCurve, Nominal};
 pub use cpu::CpuEngine;
-pub use driftless_engine_config::shape_of;
+pub(crate) use driftless_engine_config::shape_of;
 pub use stand_in::{Landscape, StandIn};
-#[doc(hidden)]
 pub use task::PeerTask;
 
 /// Which engine a peer has.
@@ -37,13 +36,12 @@ pub enum EngineKind {
     /// The product's CPU engine on a text file.
     CpuOn(PathBuf),
     /// The product's CPU engine on a scenario's own dataset or pretrained model.
-    #[doc(hidden)]
     CpuWith(PeerTask),
 }
 
 impl EngineKind {
     /// The stand-in that learns and never breaks.
-    pub const BOWL: EngineKind = EngineKind::StandIn { landscape: Landscape::Bowl, breaks_at: None };
+    pub(crate) const BOWL: EngineKind = EngineKind::StandIn { landscape: Landscape::Bowl, breaks_at: None };
     /// The stand-in that counts steps.
     pub const SLOPE: EngineKind = EngineKind::StandIn { landscape: Landscape::Slope, breaks_at: None };
 }

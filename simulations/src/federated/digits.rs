@@ -11,7 +11,7 @@ use crate::random::Random;
 use crate::setup::Setup;
 
 /// Clients of every run.
-pub const CLIENTS: usize = 5;
+pub(crate) const CLIENTS: usize = 5;
 /// Rows of a step.
 const BATCH: usize = 16;
 const CLASSES: usize = 10;
@@ -154,7 +154,7 @@ fn labels(table: &Table) -> Vec<usize> {
 
 /// The rows of each client, given the class of each row.
 #[must_use]
-pub fn share_of(classes: &[usize], parts: Parts, seed: u64) -> Vec<Vec<usize>> {
+pub(crate) fn share_of(classes: &[usize], parts: Parts, seed: u64) -> Vec<Vec<usize>> {
     share(classes, parts, &mut Random::new(seed, "who has which digits"))
 }
 

@@ -7,5 +7,5 @@
 //! | `race.rs` | each scheduler's time to an accuracy on those clients |
 
 pub mod digits;
-pub mod race;
+pub(crate) mod race;
 pub mod trace;

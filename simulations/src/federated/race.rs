@@ -48,7 +48,7 @@ pub enum Schedulers {
 
 /// A run.
 #[derive(Debug, Clone, Copy)]
-pub struct Race {
+pub(crate) struct Race {
     /// The scheduling algorithm.
     pub scheduler: Schedulers,
     /// How the rows are partitioned.

@@ -137,7 +137,7 @@ impl<T> Flows<T> {
     }
 
     /// Whether anything between the two is shared.
-    pub fn are_limited(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn are_limited(&self, from: usize, to: usize) -> bool {
         self.access[from].up.is_some() || self.access[to].down.is_some()
     }
 
@@ -156,7 +156,7 @@ impl<T> Flows<T> {
     }
 
     /// A transfer of `length` bytes begins.
-    pub fn begin(&mut self, now: Time, route: Route, length: u64, then: T) {
+    pub(crate) fn begin(&mut self, now: Time, route: Route, length: u64, then: T) {
         let flow = Flow { route, left: length.saturating_mul(1_000_000), since: now, rate: 0, end: None };
         let index = self.free.pop().unwrap_or_else(|| {
             self.flows.push(flow);
@@ -188,13 +188,13 @@ impl<T> Flows<T> {
     }
 
     /// When the next one ends, or has waited long enough at its receiver.
-    pub fn next_change(&self) -> Option<Time> {
+    pub(crate) fn next_change(&self) -> Option<Time> {
         let end = self.ends.first().map(|(end, _)| *end);
         end.into_iter().chain(self.offers.first().map(|(until, _)| *until)).min()
     }
 
     /// Those that are over, in order of their beginnings.
-    pub fn take_ended(&mut self, now: Time) -> Vec<(usize, usize, T)> {
+    pub(crate) fn take_ended(&mut self, now: Time) -> Vec<(usize, usize, T)> {
         let senders = self.ends.iter().take_while(|(end, _)| *end <= now);
         let moving = senders.flat_map(|(_, sender)| &self.peers[*sender].moving);
         let ended = moving.filter(|key| self.flows[key.index].end.is_some_and(|end| end <= now));
@@ -202,7 +202,11 @@ impl<T> Flows<T> {
     }
 
     /// Those that are cut off: `joins` says whether two peers still reach each other.
-    pub fn take_cut(&mut self, now: Time, joins: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize, T)> {
+    pub(crate) fn take_cut(
+        &mut self,
+        now: Time,
+        joins: impl Fn(usize, usize) -> bool,
+    ) -> Vec<(usize, usize, T)> {
         let is_cut = |key: &&Key| {
             let Route { from, to, .. } = self.flows[key.index].route;
             !joins(from, to)
@@ -212,7 +216,7 @@ impl<T> Flows<T> {
     }
 
     /// Those of a peer's own fetches and pushes that it gives up.
-    pub fn take_given_up(
+    pub(crate) fn take_given_up(
         &mut self,
         now: Time,
         owner: usize,

@@ -68,7 +68,7 @@ impl Rates {
         Rates { links, transfers: Vec::new(), region: Vec::new(), filling: 0, limits: BinaryHeap::new() }
     }
 
-    pub fn set_access(&mut self, peer: usize, access: Access) {
+    pub(crate) fn set_access(&mut self, peer: usize, access: Access) {
         for (link, rate) in [(2 * peer, access.up), (2 * peer + 1, access.down)] {
             self.links[link].capacity = rate.unwrap_or(u64::MAX);
             self.include(link);
@@ -76,7 +76,7 @@ impl Rates {
     }
 
     /// Adds a transfer, which gets its rate at the next update.
-    pub fn add(&mut self, key: Key, route: &Route) {
+    pub(crate) fn add(&mut self, key: Key, route: &Route) {
         let links @ [up, down] = [2 * route.from, 2 * route.to + 1];
         if self.transfers.len() <= key.index {
             self.transfers.resize(key.index + 1, Transfer::default());

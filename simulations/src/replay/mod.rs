@@ -13,9 +13,7 @@
 //! The replay ends at a slot that closes without one of its members, because the chain does not record
 //! at which step the peers learned of that.
 
-#[allow(unreachable_pub)]
 mod engines;
-#[allow(unreachable_pub)]
 mod peer;
 mod verdict;
 

@@ -66,7 +66,7 @@ impl Peer {
     ///
     /// # Errors
     /// The schedule waits before, or the engine fails.
-    pub fn advance(
+    pub(crate) fn advance(
         &mut self,
         state: &State,
         slots: &[Slot],

@@ -10,7 +10,7 @@ type Builder<'a, 'b> = ChartBuilder<'a, 'b, SVGBackend<'b>>;
 const SIZE: (u32, u32) = (720, 320);
 
 /// One plot.
-pub struct Chart {
+pub(crate) struct Chart {
     /// Its file's name, without an ending.
     pub name: &'static str,
     /// What it shows.
@@ -35,7 +35,7 @@ pub(super) struct Line {
 impl Chart {
     /// The plot as an SVG document; a remark in its place if there is nothing to plot.
     #[must_use]
-    pub fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         let mut svg = String::new();
         let drawn = self.draw(&SVGBackend::with_string(&mut svg, SIZE).into_drawing_area());
         // Drawing into memory fails only for axes without an extent.

@@ -34,7 +34,6 @@ use serde_json::Value;
 use crate::scenario::Plan;
 use crate::world::World;
 
-pub use charts::Chart;
 pub(crate) use model::{MODEL_FOLDER, ModelOutput};
 pub(crate) use nothing_counted::nothing_counted;
 

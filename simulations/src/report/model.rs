@@ -65,7 +65,7 @@ impl ModelOutput {
                 let base = std::path::absolute(base)?;
                 huggingface::export_adapters(into, &shape, &parameters, &base.to_string_lossy(), &options)?;
             }
-            None => huggingface::export_with(into, &shape, &parameters, &options)?,
+            None => huggingface::export(into, &shape, &parameters, &options)?,
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ const MAX_LAYERS: u64 = 64;
 impl CostForm {
     /// The layers that the stand-in needs. Timeouts allow at most a second for each of its bytes, so too small a stand-in would
     /// abort transfers that the real session completes.
-    pub fn least_layers(&self, fragments: u16) -> u16 {
+    pub(crate) fn least_layers(&self, fragments: u16) -> u16 {
         let layers = if self.parameters > LARGE { MAX_LAYERS.min(self.parameters / PER_LAYER) } else { 1 };
         (layers as u16).next_multiple_of(fragments.max(1))
     }

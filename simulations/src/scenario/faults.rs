@@ -114,7 +114,7 @@ impl FaultForm {
     }
 
     /// Adds the fault to a simulation whose peers are in these regions.
-    pub fn happen(
+    pub(crate) fn happen(
         &self,
         random: &mut Random,
         regions: &[String],

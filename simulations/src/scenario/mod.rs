@@ -2,16 +2,13 @@
 
 mod changes;
 mod compressor;
-#[allow(unreachable_pub)]
 mod cost;
-#[allow(unreachable_pub)]
 mod faults;
 mod function;
 mod given;
 mod manifest;
 mod method;
 mod outer;
-#[allow(unreachable_pub)]
 mod peers;
 mod plan;
 mod script;

@@ -247,7 +247,7 @@ impl PeersForm {
     }
 
     /// Slow periods of these peers, until `limit`.
-    pub fn spells(
+    pub(crate) fn spells(
         &self,
         random: &mut Random,
         peers: std::ops::Range<usize>,
@@ -266,7 +266,7 @@ impl PeersForm {
     }
 
     /// Failures and departures of these peers, until `limit`.
-    pub fn churn(
+    pub(crate) fn churn(
         &self,
         random: &mut Random,
         peers: std::ops::Range<usize>,

@@ -34,7 +34,7 @@ pub enum Finding {
 impl Finding {
     /// Whether another finding is of the same kind.
     #[must_use]
-    pub fn is_like(&self, other: &Finding) -> bool {
+    pub(crate) fn is_like(&self, other: &Finding) -> bool {
         match (self, other) {
             (Finding::Violation(promise, _), Finding::Violation(other, _)) => promise == other,
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),

@@ -32,11 +32,11 @@ const PERIOD: u32 = 30;
 /// Virtual time of one inner step.
 const STEP: Span = Span::seconds(1);
 /// Mean time until a peer is back.
-pub const REPAIR: Span = Span::seconds(60);
+pub(crate) const REPAIR: Span = Span::seconds(60);
 /// Sizes of the table.
 pub const PEERS: [usize; 3] = [8, 64, 256];
 /// Mean times between two failures of one peer.
-pub const FAILURES: [Span; 3] = [Span::seconds(3600), Span::seconds(900), Span::seconds(300)];
+pub(crate) const FAILURES: [Span; 3] = [Span::seconds(3600), Span::seconds(900), Span::seconds(300)];
 /// The required goodput, and the mean time between failures for which it is required.
 pub const REQUIRED: (f64, Span) = (0.91, Span::seconds(900));
 

@@ -27,7 +27,7 @@ pub const STEPS: u64 = 960;
 /// How far an accuracy may be from the reference.
 pub const ALLOWED: f64 = 0.015;
 /// Steps between two exchanges that the reference has.
-pub const PERIODS: [u32; 4] = [6, 12, 24, 48];
+pub(crate) const PERIODS: [u32; 4] = [6, 12, 24, 48];
 
 /// One row of the table.
 #[derive(Debug, Clone, Copy)]

@@ -39,7 +39,7 @@ pub struct Case {
 }
 
 /// The comparisons.
-pub const CASES: [Case; 3] = [
+pub(crate) const CASES: [Case; 3] = [
     Case { name: "690", peers: 690, participation: 1000, ratio: (13.977, 0.03), rounds: (10_636, 760) },
     Case { name: "138", peers: 138, participation: 1000, ratio: (6.284, 0.03), rounds: (4_777, 759) },
     Case { name: "138-half", peers: 138, participation: 500, ratio: (6.385, 0.05), rounds: (9_796, 1_531) },

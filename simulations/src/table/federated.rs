@@ -13,7 +13,7 @@ const RATE: f64 = 0.1;
 /// The fewest steps that FedCompass gives.
 const LEAST: LeastSteps = LeastSteps::Steps(12);
 /// When accuracies are compared, in virtual seconds.
-pub const COMPARED_AT: f64 = 300.0;
+pub(crate) const COMPARED_AT: f64 = 300.0;
 /// How far a ratio may be from the reference's.
 const RATIO: f64 = 0.35;
 
@@ -96,7 +96,7 @@ impl Row {
 
     /// Whether an accuracy is as near to the reference's as is allowed.
     #[must_use]
-    pub fn is_accurate(&self, which: usize, found: f64) -> bool {
+    pub(crate) fn is_accurate(&self, which: usize, found: f64) -> bool {
         (found - self.accuracies[which]).abs() <= if self.parts == Classes { 0.05 } else { 0.03 }
     }
 }

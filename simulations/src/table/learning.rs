@@ -14,7 +14,7 @@ use super::runs::{self, Outcome};
 use crate::setup::Setup;
 
 /// Tokens of every run.
-pub const TOKENS: u64 = 1_536_000;
+pub(crate) const TOKENS: u64 = 1_536_000;
 /// The distance from the reference that is required, in nats per byte.
 pub const REQUIRED: f64 = 0.03;
 
@@ -107,7 +107,7 @@ impl Row {
 
     /// The reference's mean.
     #[must_use]
-    pub fn reference_mean(&self) -> Option<f64> {
+    pub(crate) fn reference_mean(&self) -> Option<f64> {
         let count = self.reference.len();
         (count > 0).then(|| self.reference.iter().sum::<f64>() / count as f64)
     }

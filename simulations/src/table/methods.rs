@@ -19,7 +19,7 @@ use crate::setup::Setup;
 /// Peers of every session.
 pub const PEERS: u32 = 4;
 /// Tokens of every run.
-pub const TOKENS: u64 = 1_536_000;
+pub(crate) const TOKENS: u64 = 1_536_000;
 /// How much worse than the reference a row may be, in nats per byte.
 pub const ALLOWED: f64 = 0.07;
 

@@ -17,7 +17,7 @@ use crate::engine::{EngineKind, SimEngine};
 use crate::setup::Setup;
 
 /// Forward passes of every run.
-pub const PASSES: u64 = 20_000;
+pub(crate) const PASSES: u64 = 20_000;
 /// Rows of a batch.
 const BATCH: u32 = 64;
 const EPSILON: f32 = 1e-3;

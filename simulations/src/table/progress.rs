@@ -26,7 +26,7 @@ impl Progress {
     }
 
     /// Records finished work.
-    pub fn add(&self, done: u64) {
+    pub(crate) fn add(&self, done: u64) {
         self.done.fetch_add(done, Ordering::Relaxed);
     }
 

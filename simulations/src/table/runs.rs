@@ -29,7 +29,7 @@ pub struct Outcome {
 ///
 /// # Errors
 /// A description of the failure.
-pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Outcome, String> {
+pub(crate) fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Outcome, String> {
     one_engine_with(setup, tokens, None, progress)
 }
 

@@ -4,7 +4,7 @@
 use driftless_protocol::method::codec::Codec;
 
 /// Parameters of the paper's 1B model.
-pub const PARAMETERS: u64 = 1_273_495_552;
+pub(crate) const PARAMETERS: u64 = 1_273_495_552;
 /// Tokens of a step.
 const TOKENS_PER_STEP: f64 = (1 << 20) as f64;
 /// H.

@@ -15,7 +15,7 @@ const FRAGMENT: usize = 3;
 /// Periods that are run: so many that the beginning does not count.
 const PERIODS: usize = 10;
 /// Points of the axis of bandwidths, 0.1 to 1000 Gbit/s in equal ratios.
-pub const POINTS: usize = 50;
+pub(crate) const POINTS: usize = 50;
 
 /// A model as the paper gives it.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -55,7 +55,7 @@ pub struct Bits {
 }
 
 /// The utilizations that a row asks for.
-pub const TARGETS: [f64; 5] = [0.5, 0.8, 0.9, 0.95, 0.99];
+pub(crate) const TARGETS: [f64; 5] = [0.5, 0.8, 0.9, 0.95, 0.99];
 
 /// One row: a method at a size, and the Gbit/s that the paper gives for each target.
 #[derive(Debug, Clone, Copy, PartialEq)]

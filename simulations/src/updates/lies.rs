@@ -25,7 +25,6 @@ const SPIKES: usize = 64;
 
 /// What a dishonest contributor sends in place of its update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ValueLie {
     /// Zeros.
     Zeros,

@@ -23,7 +23,7 @@ impl World {
             Scheduled::Start(peer) => self.start(peer),
             Scheduled::Fault(fault) => self.fault(fault),
             Scheduled::Space(peer) => self.space(peer),
-            Scheduled::UserCommand { peer, command } => self.command(peer, command),
+            Scheduled::UserCommand { peer, command } => self.give(peer, command),
             Scheduled::Link { a, b } => self.link(a, b),
             Scheduled::Encoded { peer, .. } if self.peers[peer].held.is_some() => {
                 self.peers[peer].waiting.push_back(happening);
@@ -145,12 +145,12 @@ impl World {
         self.drain(peer)?;
         self.start_own_code(peer)?;
         for command in std::mem::take(&mut self.peers[peer].commands) {
-            self.command(peer, command)?;
+            self.give(peer, command)?;
         }
         Ok(())
     }
 
-    fn command(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
+    fn give(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
         match self.peers[peer].is_up() {
             true => {
                 // As in `node`, a pause or its end is stored at once, even while the driver waits for the disk.

@@ -284,7 +284,6 @@ impl World {
     }
 
     /// Makes a peer stay online after the session is complete, from its next start on, until it is stopped.
-    #[doc(hidden)]
     pub fn keep_serving(&mut self, peer: usize) {
         self.peers[peer].keeps_serving = true;
     }

@@ -15,7 +15,6 @@ const AGAIN: Span = Span::seconds(1);
 
 impl Fault {
     /// The owner rolls back to a height, as soon as it is up and has passed it. Schedule it before that height is certified.
-    #[doc(hidden)]
     #[must_use]
     pub fn rollback(height: Height) -> Fault {
         let mut rollback = Rollback::default();

@@ -4,7 +4,6 @@
 mod scenarios;
 mod spot_checks; // dishonest contributors in open sessions
 mod stalls; // members that do not deliver
-#[allow(unreachable_pub)]
 mod support;
 
 mod chaos; // peers that keep failing

@@ -74,7 +74,7 @@ fn fine_tuning_starts_from_the_pretrained_weights() {
     let pretrained = trainer.validation_loss(None).unwrap();
     assert!(pretrained < 4.0, "an untrained model has ln 256 = 5.5, and this one {pretrained}");
     std::fs::create_dir(&model).unwrap();
-    huggingface::export(&model, &Shape::Gpt(shape), &weights, None).unwrap();
+    huggingface::export(&model, &Shape::Gpt(shape), &weights, &Default::default()).unwrap();
     for lora in ["", "lora = 2"] {
         let fields = "from = \"model\"\ndata = \"text.txt\"\nmethod = \"auto\"\ntokens = 1_000";
         let world = run(folder.path(), &format!("{fields}\n{lora}"));

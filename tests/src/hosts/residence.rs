@@ -19,7 +19,6 @@ const RECORDER: &str = "table ip recorder {
 
 /// How a home is connected to the internet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum HomeKind {
     /// A NAT that keeps ports, and forwards them by UPnP.
     Upnp,

@@ -13,7 +13,7 @@ use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Combine, EncodedMean, MethodName};
-use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
+use driftless_protocol::planner::{self, ByRole, Circumstances, Peers, Role, plan};
 use driftless_protocol::session::WRITES_PER_DAY;
 use driftless_tests::hosts::Internet;
 use driftless_tests::peers::failure::Failure;
@@ -141,7 +141,7 @@ fn compare(args: &Arguments, cluster: &Cluster, first: u64) -> Result<bool, Fail
     let manifest = &cluster.session.charter.manifest;
     let around = Circumstances {
         peers: Peers { contributors: args.peers, voters: args.voters, followers: 0 },
-        lines: ByRole::new(|_| Line { up: args.rate, down: args.rate }),
+        lines: ByRole::new(|_| planner::Line { up: args.rate, down: args.rate }),
         latency: Span::millis(1),
         steps_per_second: 1.0,
         threads: 1,

@@ -22,7 +22,7 @@ const FILES: [&str; 2] = ["config.json", "model.safetensors"];
 pub fn write_model(folder: &Path, width: usize, positions: usize, seed: u64) {
     let shape = GptShape { layers: 1, heads: 2, width, context: positions, vocabulary: 256 };
     let options = ExportOptions { precision: Precision::Bf16, ..ExportOptions::default() };
-    huggingface::export_with(folder, &shape.into(), &rng::initialise(shape, seed), &options).unwrap();
+    huggingface::export(folder, &shape.into(), &rng::initialise(shape, seed), &options).unwrap();
 }
 
 /// Serves the model in a folder until this process ends.

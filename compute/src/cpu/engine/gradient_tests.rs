@@ -1,6 +1,5 @@
 //! Checks every gradient of the engine against finite differences of an independent f64 model.
 
-#[allow(unreachable_pub)]
 mod decoder;
 
 use super::{Batch, CpuEngine, EngineOptions};

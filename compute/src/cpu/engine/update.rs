@@ -13,7 +13,6 @@ impl CpuEngine {
     ///
     /// # Panics
     /// If `gradient` is not as long as the parameters.
-    #[doc(hidden)]
     pub fn apply_gradient(&mut self, gradient: &[f32], learning_rate: f32) -> Result<(), EngineError> {
         self.options.check_gradient()?;
         let norm = gradient.iter().map(|value| f64::from(*value) * f64::from(*value)).sum::<f64>().sqrt();

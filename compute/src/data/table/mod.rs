@@ -185,7 +185,6 @@ impl Table {
     ///
     /// # Panics
     /// If the lengths do not match, or either side has no rows.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_records(
         features: Vec<f32>,
@@ -210,7 +209,6 @@ impl Table {
     }
 
     /// The number of records among the training rows. A record is a row, or all rows of one subject.
-    #[doc(hidden)]
     #[must_use]
     pub fn records(&self) -> usize {
         if self.record_ends.is_empty() { self.training } else { self.record_ends.len() }
@@ -220,7 +218,6 @@ impl Table {
     ///
     /// # Panics
     /// If there is no such record.
-    #[doc(hidden)]
     #[must_use]
     pub fn record(&self, index: usize) -> Batch<'_> {
         let end = |records: usize| match records.checked_sub(1) {
@@ -257,14 +254,12 @@ impl Table {
     }
 
     /// The files that [`Table::open`] has read, except those of IDX labels, with their numbers of rows.
-    #[doc(hidden)]
     #[must_use]
     pub fn rows_by_file(&self) -> &[(PathBuf, u64)] {
         &self.files
     }
 
     /// For each row in storage order, its index among the rows that the table was made from.
-    #[doc(hidden)]
     #[must_use]
     pub fn source_rows(&self) -> Vec<usize> {
         match self.split {

@@ -8,9 +8,7 @@ use crate::gpu::cooperative::{self, Cooperative};
 use crate::gpu::tiles::Tile;
 
 /// What the start of a GPU engine is doing. It is displayed as a phrase.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GpuStage {
     /// Finding the size of a pass.
     Sizing,
@@ -55,7 +53,6 @@ impl GpuEngine {
     ///
     /// # Errors
     /// As [`GpuEngine::new`].
-    #[doc(hidden)]
     pub fn open(
         shape: TrainedShape,
         options: EngineOptions,
@@ -71,7 +68,6 @@ impl GpuEngine {
     ///
     /// # Errors
     /// As [`GpuEngine::new`], and [`EngineError::Ending`] after [`give_up`](crate::give_up).
-    #[doc(hidden)]
     pub fn start(
         shape: &TrainedShape,
         options: EngineOptions,
@@ -143,7 +139,6 @@ impl GpuEngine {
     }
 
     /// Says in words whether cooperative matrices are used, or why not.
-    #[doc(hidden)]
     #[must_use]
     pub fn cooperative_matrices(&self) -> String {
         let products = self.step().filter(|dispatch| dispatch.name == Tile::Cooperative.name()).count();

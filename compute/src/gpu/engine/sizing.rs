@@ -11,7 +11,6 @@ const MIN_PASS_TOKENS: usize = 2048;
 const RESERVE: [u64; 6] = [16 << 20; 6];
 
 /// The bytes of the system's memory that a GPU may use if it has none of its own.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedBudget {
     preferred: u64,
@@ -36,9 +35,7 @@ impl SharedBudget {
 }
 
 /// The bytes that an engine takes from its GPU's driver at most.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GpuMemory {
     /// Whether they are the system's memory.
     pub is_shared: bool,
@@ -133,7 +130,6 @@ impl GpuEngine {
     ///
     /// # Errors
     /// Fails if the model is invalid or unsupported.
-    #[doc(hidden)]
     pub fn estimate_shared(
         shape: &TrainedShape,
         options: EngineOptions,
@@ -157,7 +153,6 @@ impl GpuEngine {
     }
 
     /// The memory that this engine was given.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory(&self) -> GpuMemory {
         self.memory

@@ -57,7 +57,6 @@ pub struct Rendered {
 
 /// What a conversation has that its author may not have intended.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Findings {
     /// The names of its fields that neither Driftless nor the template reads.
     pub unread: BTreeSet<String>,
@@ -112,7 +111,6 @@ impl ChatTemplate {
     ///
     /// # Errors
     /// Fails if it is not a conversation, the template rejects it, or the assistant's turns cannot be found.
-    #[doc(hidden)]
     pub fn conversation(&self, json: &str, tokenizer: &Tokenizer) -> Result<Rendered, String> {
         self.checked_conversation(json, tokenizer).map(|(rendered, _)| rendered)
     }
@@ -121,7 +119,6 @@ impl ChatTemplate {
     ///
     /// # Errors
     /// As [`ChatTemplate::conversation`].
-    #[doc(hidden)]
     pub fn checked_conversation(
         &self,
         json: &str,
@@ -153,7 +150,6 @@ impl ChatTemplate {
     ///
     /// # Errors
     /// Fails if the template rejects them.
-    #[doc(hidden)]
     pub fn prompt(&self, messages: &[(&str, &str)]) -> Result<String, String> {
         let messages: Vec<Value> =
             messages.iter().map(|(role, content)| conversation::message(role, content)).collect();
@@ -161,7 +157,6 @@ impl ChatTemplate {
     }
 
     /// The special token that ends an assistant's turn, if there is one.
-    #[doc(hidden)]
     #[must_use]
     pub fn end_token(&self, tokenizer: &Tokenizer) -> Option<u32> {
         self.turns(tokenizer).end_token

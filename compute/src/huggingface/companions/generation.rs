@@ -54,7 +54,6 @@ impl Companions {
     }
 
     /// Records that the model is fine-tuned on conversations, and so learns the end token of its chat template.
-    #[doc(hidden)]
     pub fn set_learns_answers(&mut self) {
         if let Some(settings) = self.generation_settings() {
             settings.insert(LEARNS.into(), "answers".into());
@@ -62,7 +61,6 @@ impl Companions {
     }
 
     /// Whether [`Companions::set_learns_answers`] was called.
-    #[doc(hidden)]
     #[must_use]
     pub fn learns_answers(&self) -> bool {
         self.files.get(GENERATION).is_some_and(|settings| settings[LEARNS] == "answers")

@@ -104,7 +104,6 @@ impl<'a> Weights<'a> {
 ///
 /// # Errors
 /// Fails if the index is invalid.
-#[doc(hidden)]
 pub fn listed_weights(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
     let refused = |reason: String| HuggingFaceError::Config { path: index.into(), reason };
     let value = read_json(index, MAX_INDEX)?;

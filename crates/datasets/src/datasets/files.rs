@@ -35,7 +35,7 @@ impl Split {
     /// The split that a path names, if any. A plain text must be named by nothing else, so that a book with "train" in
     /// its title is no split.
     #[must_use]
-    pub fn named_by(path: &Path) -> Option<Split> {
+    pub(crate) fn named_by(path: &Path) -> Option<Split> {
         let text = path.to_string_lossy().to_lowercase();
         if has_records(path) {
             return Split::called(&text);
@@ -83,7 +83,6 @@ impl Files {
     ///
     /// # Errors
     /// As [`Files::of`].
-    #[doc(hidden)]
     pub fn among(path: &Path, all: Vec<PathBuf>) -> Result<Files, TableError> {
         let card = card_of(path, &all)?;
         let data = path.join(&card.data_dir);

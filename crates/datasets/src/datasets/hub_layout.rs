@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn the_files_are_those_of_datasets_before_and_after_the_download() {
         let layouts: Vec<serde_json::Value> =
-            serde_json::from_str(include_str!("../../tests/data/hub-layouts.json")).unwrap();
+            serde_json::from_str(include_str!("../tests/data/hub-layouts.json")).unwrap();
         for layout in layouts {
             let cache = tempfile::tempdir().unwrap();
             let folder = cache.path().join("datasets--o--d/snapshots/c0ffee");

@@ -48,7 +48,7 @@ pub enum Example<'a> {
 
 /// Why an example was not accepted.
 #[derive(Debug)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     /// It is invalid.
     Content(String),
     /// Reading or writing failed.
@@ -145,7 +145,7 @@ impl<'a> Source<'a> {
     ///
     /// # Errors
     /// Fails at the first record that is invalid or rejected, and names it.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         columns: &[String],
         contents: &mut Contents,

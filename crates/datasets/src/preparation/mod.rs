@@ -48,7 +48,9 @@ pub struct Dataset<'a> {
 
 /// The files that a session stores for a dataset.
 pub struct Prepared {
+    /// Their paths.
     pub files: Vec<PathBuf>,
+    /// What was read.
     pub summary: Summary,
 }
 
@@ -63,6 +65,7 @@ fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> DataErr
 }
 
 impl<'a> Dataset<'a> {
+    /// The dataset in these files. `columns` names one column of texts, or those of a question and its answer.
     pub fn new(paths: &'a [PathBuf], columns: &'a [String], reads: Reads<'a>) -> Result<Self, DataError> {
         if columns.len() > 2 {
             return Err(failed("--column takes one name, or two for a question and its answer"));

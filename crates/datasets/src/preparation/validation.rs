@@ -41,7 +41,6 @@ impl Chooser {
                 (all.prompts, count, Some(all.document_bytes - part(share, all.document_bytes)))
             }
             HeldOut::Records(count) => (all.prompts + all.documents, count.into(), None),
-            _ => return Err("this size of the validation set is not supported".into()),
         };
         if count > 0 && count >= records {
             return Err(format!(

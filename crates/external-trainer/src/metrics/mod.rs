@@ -130,7 +130,7 @@ impl Criterion {
     }
 
     /// The mean cost in `reports`, over the sites that also have one in `other`.
-    pub fn shared_cost(&self, reports: &Reports, other: &Reports) -> Option<f32> {
+    pub(crate) fn shared_cost(&self, reports: &Reports, other: &Reports) -> Option<f32> {
         let both =
             reports.iter().filter(|(site, _)| other.get(*site).is_some_and(|one| self.cost(one).is_some()));
         self.cost(&Metrics::mean(both.map(|(_, metrics)| metrics))?)

@@ -107,7 +107,7 @@ pub(super) enum Outboard {
 }
 
 /// A complete blob, ready to be served.
-pub struct OpenBlob {
+pub(crate) struct OpenBlob {
     pub(super) len: u64,
     pub(super) data: File,
     pub(super) outboard: Outboard,
@@ -115,12 +115,12 @@ pub struct OpenBlob {
 
 impl OpenBlob {
     /// Bytes of the blob.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Whether the blob has no bytes.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 }

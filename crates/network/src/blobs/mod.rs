@@ -20,7 +20,6 @@
 //! | `uplink`, `downlink` | upload and download priorities |
 
 mod accept;
-#[doc(hidden)]
 pub mod bench;
 mod claims;
 mod congestion;
@@ -43,25 +42,24 @@ mod store;
 mod tests;
 mod transfer;
 mod transport;
-#[allow(unreachable_pub)]
 mod tree;
 pub(crate) mod tunnels;
 mod uplink;
 pub(crate) mod wire;
 
 pub use fetch::{FetchError, Fetched};
-pub use files::{OpenBlob, outboard_of};
-#[doc(hidden)]
+pub use files::outboard_of;
 pub use parts::{Part, PartialDownload};
 pub use peers::{Source, SourceError};
 pub use plane::{BindError, BlobEvent, DataPlane, DataSocket, Hooks, Welcome};
 pub use push::{PushError, Pushed};
 pub use route::Route;
 pub use socket::Traffic;
-pub use store::{BlobStore, OUTBOARD_FROM, StoreError};
+#[cfg(test)]
+use store::OUTBOARD_FROM;
+pub use store::{BlobStore, StoreError};
 pub use transport::IdentityError;
 pub use tree::{GROUP, group_count};
-pub use wire::MAX_BLOB;
 
 /// Runs blocking file work off the async threads. A panic there is a panic here.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

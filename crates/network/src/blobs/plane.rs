@@ -134,7 +134,6 @@ impl Drop for CloseOnDrop {
 }
 
 /// A bound UDP port for a data plane. No other program can take the port while this value lives.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct DataSocket {
     socket: Option<UdpSocket>,
@@ -175,7 +174,6 @@ impl DataPlane {
     }
 
     /// Like [`bind`](Self::bind), on a socket that is already bound.
-    #[doc(hidden)]
     pub fn start(
         socket: DataSocket,
         seed: [u8; 32],
@@ -232,7 +230,6 @@ impl DataPlane {
 
     /// Lets blobs travel over the connections of `control` where UDP does not get through. The plane serves `session`;
     /// without one it accepts the tunnels of all sessions and opens none. Call it once.
-    #[doc(hidden)]
     pub fn tunnel_through(&self, control: &Control, session: Option<Hash>) {
         self.inner.tunnels.attach(control.switchboard(), session);
     }

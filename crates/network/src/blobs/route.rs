@@ -21,7 +21,6 @@ const RETRY: Duration = Duration::from_secs(5);
 /// How blobs travel to a peer. The preferred route sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Route {
     /// Over UDP, or inside a direct control connection.
     Direct,

@@ -72,7 +72,6 @@ impl Traffic {
     }
 
     /// Counts bytes that came another way, and waits until the download cap allows them.
-    #[doc(hidden)]
     pub async fn receive(&self, bytes: u64) {
         self.received.fetch_add(bytes, Ordering::Relaxed);
         self.down.acquire(bytes).await;

@@ -26,7 +26,7 @@ use crate::disk_use::{DiskMeter, DiskUse};
 
 /// Blobs of at least this many bytes keep their outboard in a file beside them; smaller ones
 /// recompute it when they are served (5 ms for 16 MiB).
-pub const OUTBOARD_FROM: u64 = 16 << 20;
+pub(crate) const OUTBOARD_FROM: u64 = 16 << 20;
 
 /// Recomputed outboards that are remembered, at most 64 KiB each.
 const REMEMBERED: usize = 64;
@@ -163,7 +163,6 @@ impl BlobStore {
     }
 
     /// Stores a file that nothing will change, if it is the blob `root`. The two share their disk space where the file system allows.
-    #[doc(hidden)]
     pub fn link_file(&self, path: &Path, root: Hash) -> Result<(), StoreError> {
         let data = File::open(path).map_err(|error| StoreError::io(path, error))?;
         let len = data.metadata().map_err(|error| StoreError::io(path, error))?.len();
@@ -273,7 +272,7 @@ impl BlobStore {
     /// Opens a complete blob to serve slices of it.
     ///
     /// A small blob is hashed here, so damage is found; a large one relies on its receiver.
-    pub fn open_blob(&self, root: &Hash) -> Result<OpenBlob, StoreError> {
+    pub(crate) fn open_blob(&self, root: &Hash) -> Result<OpenBlob, StoreError> {
         let path = self.path(root);
         let data = File::open(&path).map_err(|error| self.missing_or_io(root, &path, error))?;
         let len = data.metadata().map_err(|error| StoreError::io(&path, error))?.len();

@@ -15,7 +15,7 @@ use blake3::hazmat::{HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_ro
 /// Bytes of a chunk group: the unit that is verified, recorded and resumed.
 pub const GROUP: u64 = 16 * 1024;
 /// Bytes of an inner node on the wire and in an outboard.
-pub const PAIR: usize = 64;
+pub(crate) const PAIR: usize = 64;
 
 const BLOCK: BlockSize = BlockSize::from_chunk_log(4);
 const CHUNKS_PER_GROUP: u64 = 16;
@@ -26,7 +26,7 @@ pub fn group_count(len: u64) -> u64 {
 }
 
 /// Bytes of the outboard (all inner nodes in pre-order) of a blob of `len` bytes.
-pub fn outboard_len(len: u64) -> u64 {
+pub(crate) fn outboard_len(len: u64) -> u64 {
     (group_count(len) - 1) * PAIR as u64
 }
 

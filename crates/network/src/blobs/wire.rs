@@ -15,7 +15,7 @@ use driftless_protocol::Hash;
 use super::tree::group_count;
 
 /// Longest blob that is ever asked for or taken: 64 GiB.
-pub const MAX_BLOB: u64 = 64 << 30;
+pub(crate) const MAX_BLOB: u64 = 64 << 30;
 
 pub(crate) const GET: u8 = 1;
 pub(crate) const PUSH: u8 = 2;

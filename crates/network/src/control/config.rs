@@ -20,6 +20,8 @@ pub struct ControlConfig {
     pub agent: String,
     /// Bounds on everything.
     pub limits: Limits,
+    /// With a proxy, all dials go through it, and only TCP addresses can be used.
+    pub proxy: Option<super::Proxy>,
 }
 
 impl ControlConfig {
@@ -32,6 +34,7 @@ impl ControlConfig {
             external: Vec::new(),
             agent: concat!("driftless/", env!("CARGO_PKG_VERSION")).to_string(),
             limits: Limits::default(),
+            proxy: None,
         }
     }
 }

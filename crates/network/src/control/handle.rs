@@ -72,24 +72,14 @@ impl Control {
     pub async fn start(
         config: ControlConfig,
     ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
-        Control::start_behind(config, None).await
-    }
-
-    /// Like [`start`](Self::start). With a proxy, all dials go through it, and only TCP addresses can be used.
-    #[doc(hidden)]
-    pub async fn start_behind(
-        config: ControlConfig,
-        proxy: Option<Proxy>,
-    ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
-        Control::start_with(config, proxy, Switchboard::default()).await
+        Control::start_with(config, Switchboard::default()).await
     }
 
     pub(crate) async fn start_with(
         config: ControlConfig,
-        proxy: Option<Proxy>,
         switchboard: Switchboard,
     ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
-        let keypair = keypair_of(config.seed);
+        let (keypair, proxy) = (keypair_of(config.seed), config.proxy.clone());
         let (commands, command_receiver) = mpsc::channel(config.limits.commands);
         let (event_sender, events) = mpsc::channel(config.limits.events);
         let shared = Arc::new(Shared {
@@ -197,7 +187,6 @@ impl Control {
     }
 
     /// Takes back [`reached_at`](Self::reached_at): the router has stopped forwarding this address.
-    #[doc(hidden)]
     pub fn not_reached_at(&self, address: Multiaddr) {
         self.command(Command::NotReached { address });
     }

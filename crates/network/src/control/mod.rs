@@ -50,7 +50,6 @@ pub use error::{ControlError, DialFailure, RequestError, SendError};
 pub use event::{ControlEvent, GossipId, ReplyHandle, Verdict};
 pub use handle::{Control, Dropped};
 pub use key::{key_of, peer_of};
-#[doc(hidden)]
 pub use proxy::{InvalidProxy, Proxy};
 pub use rate::{PeerRates, Rate};
 pub use reach::{Reach, both, heard, ip_of, is_relayed, relay_of, to_relay};

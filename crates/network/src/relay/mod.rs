@@ -49,7 +49,7 @@ impl DataRelay {
         config: ControlConfig,
     ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
         let (sender, requests) = mpsc::channel(MAX_REQUESTS);
-        let (control, events) = Control::start_with(config, None, Switchboard::relaying_to(sender)).await?;
+        let (control, events) = Control::start_with(config, Switchboard::relaying_to(sender)).await?;
         tokio::spawn(self.run(control.clone(), requests));
         Ok((control, events))
     }

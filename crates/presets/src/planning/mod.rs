@@ -50,7 +50,6 @@ pub(crate) fn takes_mean(manifest: &Manifest) -> bool {
 
 /// The number of tokens that take as long as one step of Muon. Its plain form has 300 width^3 operations per layer, of which the
 /// built-in engines save half, and a token has 72 width^2.
-#[doc(hidden)]
 #[must_use]
 pub fn muon_tokens(model: &Model) -> f64 {
     2.0 * training::width(model)
@@ -71,7 +70,7 @@ pub(crate) enum Recipe {
 
 /// The expected peers, and which settings the creator has left open.
 #[derive(Debug, Clone, Copy)]
-pub struct SearchSpace {
+pub(crate) struct SearchSpace {
     /// Its speed is that at the given manifest's batch size.
     pub around: Circumstances,
     /// Whether a step also takes time for Muon's matrix products, as it does on real hardware.
@@ -97,18 +96,4 @@ pub struct Choice {
     pub plan: Plan,
     /// Its speedup.
     pub speedup: Speedup,
-}
-
-impl SearchSpace {
-    /// Completes a manifest of a language model, whose token budget is final.
-    #[must_use]
-    pub fn choose(&self, given: &Manifest) -> Choice {
-        Search::new(*self, given.clone(), Recipe::Scratch).choose()
-    }
-
-    /// The number of peers beyond which twice as many would be worth less than a fifth more.
-    #[must_use]
-    pub fn useful_peers(&self, given: &Manifest) -> u32 {
-        Search::new(*self, given.clone(), Recipe::Scratch).useful_peers()
-    }
 }

@@ -64,7 +64,7 @@ fn members_that_would_lower_the_speedup_become_reserves() {
         planned_link: None,
         ..manifest
     };
-    let all = space.choose(&given);
+    let all = super::Search::new(space, given, super::Recipe::Scratch).choose();
     assert!(all.plan.drawn == 128 && machines(&chosen) > all.speedup.machines, "{all:?}");
 }
 

@@ -9,10 +9,8 @@ use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role};
 use driftless_protocol::session::WRITES_PER_DAY;
 
 /// The number of training peers if none is given.
-#[doc(hidden)]
 pub const PEERS: u32 = 4;
 /// The one-way latency between peers if none is given, in milliseconds.
-#[doc(hidden)]
 pub const LATENCY: u64 = 25;
 /// A home link, in bytes per second up and down: 20 and 100 Mbit/s.
 const HOME: [u64; 2] = [2_500_000, 12_500_000];
@@ -35,7 +33,6 @@ const MANY_PEERS_BITS: f64 = 50.0;
 
 /// What the creator has said about its peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ExpectedPeers {
     /// The number of peers that train.
     pub count: Option<u32>,

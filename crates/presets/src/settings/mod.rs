@@ -32,7 +32,6 @@ const ENOUGH_DOWNLINK: u64 = 256;
 
 /// What a session trains.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Start {
     /// A built-in model from random weights, with its preset before any override.
     Scratch(Box<Preset>),
@@ -44,7 +43,6 @@ pub enum Start {
 
 /// What a session's creator has asked for.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Requested {
     /// What the session trains.
     pub start: Start,
@@ -68,7 +66,6 @@ pub struct Requested {
 
 /// The settings of a session.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// The manifest with them.
     pub manifest: Manifest,
@@ -171,8 +168,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
 
 /// Makes every round of invited sites with their own data wait for all that are connected, up to the longest deadline. They all take
 /// the same steps, since a faster site would otherwise pull the model towards its data. [`decide`] includes this.
-#[doc(hidden)]
-pub fn wait_for_sites(draft: &mut Manifest, requested: &Requested) {
+pub(crate) fn wait_for_sites(draft: &mut Manifest, requested: &Requested) {
     let has_rounds =
         !draft.method.is_asynchronous() && !draft.method.is_lockstep() && draft.pacing == Pacing::Uniform;
     if draft.data.is_private()

@@ -26,7 +26,6 @@ const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
 /// What the creator of a session on a table has asked for.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct TableRequest {
     /// The hyperparameters that were given.
     pub overrides: Overrides,
@@ -41,7 +40,6 @@ pub struct TableRequest {
 
 /// What a privacy budget protects.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub enum Privacy {
     /// A whole site, with noise on its updates.
     Site,

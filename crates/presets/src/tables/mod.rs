@@ -12,7 +12,6 @@ use driftless_protocol::method::Method;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
 
-#[doc(hidden)]
 pub use defaults::{Privacy, TableRequest, update_clip};
 
 /// Default number of hidden units.
@@ -132,9 +131,8 @@ pub fn open(
 ///
 /// AdamW scales each site's gradient by that site's own history, so the mean of the updates vanishes elsewhere than the gradient
 /// of the pooled rows. Plain SGD with a learning rate that ends near zero has no such bias.
-#[doc(hidden)]
 #[must_use]
-pub fn for_sites(preset: Preset, rows: u64, epsilon: Option<f64>) -> Preset {
+pub(crate) fn for_sites(preset: Preset, rows: u64, epsilon: Option<f64>) -> Preset {
     let (Method::StreamingDiLoCo(method), Some((inputs, outputs))) = (&preset.method, preset.model.row())
     else {
         return preset;
@@ -168,9 +166,8 @@ pub fn for_sites(preset: Preset, rows: u64, epsilon: Option<f64>) -> Preset {
 ///
 /// Its steps are too short for a linear model to converge, and for a network to learn from bins. A network can also fit noise with
 /// bins, so it needs a stronger penalty. That of a linear model is for the rows of all `sites`.
-#[doc(hidden)]
 #[must_use]
-pub fn with_longer_steps(mut preset: Preset, schema: &Schema, sites: u16) -> Preset {
+pub(crate) fn with_longer_steps(mut preset: Preset, schema: &Schema, sites: u16) -> Preset {
     let is_linear = preset.model.layers() == 1;
     if is_linear || schema.has_bins() {
         preset.training.learning_rate *= 5.0;
@@ -187,7 +184,6 @@ pub fn with_longer_steps(mut preset: Preset, schema: &Schema, sites: u16) -> Pre
 ///
 /// A shorter one clips the rows of a rare class and no others, which makes its predicted probability too low. With more than two
 /// classes all rows are clipped more alike, and the noise of that norm would cost much accuracy, so it is halved.
-#[doc(hidden)]
 #[must_use]
 pub fn record_clip(schema: &Schema) -> f64 {
     let square = |kind: &Kind| kind.inputs().min(1) as f64 + kind.ramps().count() as f64 / 2.0;
@@ -201,24 +197,16 @@ pub fn record_clip(schema: &Schema) -> f64 {
 }
 
 /// The codec of a small model between sites, whose updates are hardly longer than their signatures.
-#[doc(hidden)]
 #[must_use]
-pub fn site_codec(model: &Model) -> Option<Codec> {
+pub(crate) fn site_codec(model: &Model) -> Option<Codec> {
     (model.parameters() <= 4096).then_some(Codec::F32)
 }
 
-/// The schema as lines of text.
-pub fn lines(schema: &Schema) -> Vec<String> {
-    lines_with(schema, MOMENTS)
-}
-
 /// The names of a numeric column's centre and scale, unless they have noise.
-#[doc(hidden)]
 pub const MOMENTS: [&str; 2] = ["mean", "standard deviation"];
 
 /// The schema as lines of text, with these names for a numeric column's centre and scale.
-#[doc(hidden)]
-pub fn lines_with(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
+pub fn lines(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
     let width = schema.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);
     let width = width.max(schema.label.name.chars().count());
     let line = |name: &str, holds: String| format!("  {name:width$}  {holds}");

@@ -90,7 +90,6 @@ impl Share {
     pub const WHOLE: Share = Share(100);
 
     /// The share as a number from 0 to 1.
-    #[doc(hidden)]
     pub fn fraction(self) -> f64 {
         f64::from(self.0) / 100.0
     }

@@ -90,7 +90,7 @@ pub enum EngineSetupError {
 }
 
 /// A trainer with the session's learning-rate schedule.
-pub struct TrainerEngine {
+pub(crate) struct TrainerEngine {
     trainer: Trainer,
     compute: Compute,
     /// A GPU engine that replaces this one gets the same budget.
@@ -134,7 +134,6 @@ pub fn map_base(path: Option<&Path>, shape: &Shape) -> Result<Option<MappedModel
     path.zip(whole).map(|(path, whole)| MappedModel::of_file(path, &whole.into())).transpose()
 }
 
-#[doc(hidden)]
 pub fn options_of(manifest: &Manifest, threads: usize) -> EngineOptions {
     // With a one-byte method the session updates the parameters itself.
     let optimizer = if manifest.method.is_lockstep() { Optimizer::None } else { optimizer_of(manifest) };
@@ -196,13 +195,13 @@ impl TrainerEngine {
     }
 
     /// From now on large checkpoints go to files.
-    pub fn save_in(&mut self, files: EngineFiles) {
+    pub(crate) fn save_in(&mut self, files: EngineFiles) {
         self.files = Some(files);
     }
 
     /// Watches memory-mapped files that their owner may change, since reading a truncated one would raise
     /// SIGBUS.
-    pub fn watch(&mut self, files: &[PathBuf]) {
+    pub(crate) fn watch(&mut self, files: &[PathBuf]) {
         let length = |path: &PathBuf| Some((path.clone(), std::fs::metadata(path).ok()?.len()));
         self.watched = files.iter().filter_map(length).collect();
     }
@@ -221,7 +220,7 @@ impl TrainerEngine {
     }
 
     /// The number of training rows of a table, or of samples of a text dataset.
-    pub fn held_rows(&self) -> u64 {
+    pub(crate) fn held_rows(&self) -> u64 {
         match self.trainer.data() {
             Data::Rows(table) => table.training_rows(),
             texts @ Data::Texts(_) => texts.samples(),
@@ -229,7 +228,7 @@ impl TrainerEngine {
     }
 
     /// Warms up a fresh inner optimizer, after joining or after the GPU was lost.
-    pub fn ramp(&mut self, steps: u32) {
+    pub(crate) fn ramp(&mut self, steps: u32) {
         self.trainer.engine_mut().set_ramp(steps);
     }
 
@@ -322,7 +321,7 @@ pub(crate) fn evaluated_windows(shape: &Shape) -> Option<u64> {
 }
 
 /// Warm-up steps of a fresh optimizer, when the session's schedule has no warm-up left.
-pub const RAMP: u32 = 20;
+pub(crate) const RAMP: u32 = 20;
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,6 @@ impl Predictor {
     }
 
     /// The predicted class of a row with these probabilities.
-    #[doc(hidden)]
     pub fn class(&self, probabilities: &[f32]) -> usize {
         match &self.class_shares {
             Some(shares) => likeliest(

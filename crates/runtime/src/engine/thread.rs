@@ -34,7 +34,7 @@ pub(crate) enum Steps {
 
 /// Sends commands to the compute thread, one at a time. The thread ends when this is dropped and its last
 /// command is done.
-pub struct ComputeWorker {
+pub(crate) struct ComputeWorker {
     jobs: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
     /// The results of the commands' remainders.
@@ -74,7 +74,7 @@ impl ComputeWorker {
     }
 
     /// Sends a command. Returns false if the thread has exited.
-    pub fn order(&self, work: Work) -> bool {
+    pub(crate) fn order(&self, work: Work) -> bool {
         self.jobs.as_ref().is_some_and(|jobs| jobs.try_send(work).is_ok())
     }
 }

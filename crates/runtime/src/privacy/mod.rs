@@ -60,7 +60,6 @@ use crate::store::StoreError;
 
 /// Why a site's privacy cannot be guaranteed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PrivacyError {
     /// A file cannot be read or written.
     #[error(transparent)]

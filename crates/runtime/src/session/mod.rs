@@ -3,10 +3,9 @@
 
 pub mod admissions;
 pub mod blob_bench;
-#[allow(unreachable_pub)]
 pub mod driver;
 pub mod left_out;
 pub mod node;
 pub mod readers;
-pub mod slow_line;
+pub(crate) mod slow_line;
 pub mod wait;

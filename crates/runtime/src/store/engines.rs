@@ -28,7 +28,7 @@ type Commit = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 
 /// Writes and reads engine files.
 #[derive(Debug, Clone)]
-pub struct EngineFiles {
+pub(crate) struct EngineFiles {
     disk: Arc<Disk>,
     folder: PathBuf,
 }
@@ -43,12 +43,13 @@ impl EngineFiles {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn write(&self, save: impl FnOnce(&mut dyn FnMut(&[u8]))) -> Result<Vec<u8>, StoreError> {
+    #[cfg(test)]
+    pub(crate) fn write(&self, save: impl FnOnce(&mut dyn FnMut(&[u8]))) -> Result<Vec<u8>, StoreError> {
         let (number, file) = self.write_next(save)?;
         self.disk.commit(file).map(|()| [REFERENCE, number].concat())
     }
 
-    /// As [`EngineFiles::write`], with the method's arrays. The reference is valid once the returned function has succeeded.
+    /// Writes the parts that `save` produces for the next checkpoint, and the method's arrays. The reference is valid once the returned function has succeeded.
     pub(crate) fn start_writing(
         &self,
         save: impl FnOnce(&mut dyn FnMut(&[u8])),
@@ -84,13 +85,14 @@ impl EngineFiles {
     ///
     /// # Errors
     /// The disk, or no such file.
-    pub fn read(&self, part: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    #[cfg(test)]
+    pub(crate) fn read(&self, part: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(file) = self.open(part)? else { return Ok(None) };
         let mut bytes = vec![0; file.length];
         file.read_at(0, &mut bytes).map(|()| Some(bytes))
     }
 
-    /// Opens the file that a reference of [`EngineFiles::write`] names.
+    /// Opens the file of a checkpoint that was stored without the arrays.
     pub(crate) fn open(&self, part: &[u8]) -> Result<Option<EngineFile>, StoreError> {
         self.open_marked(part, &REFERENCE)
     }

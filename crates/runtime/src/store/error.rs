@@ -205,7 +205,8 @@ impl StoreError {
     }
 
     /// Whether something on disk is damaged.
-    pub fn is_corrupt(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_corrupt(&self) -> bool {
         use StoreError::{Corrupt, CorruptBlob, Journal, Manifest, NoState, OtherSession};
         matches!(
             self,

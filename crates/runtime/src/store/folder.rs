@@ -136,7 +136,6 @@ impl Folder {
     }
 
     /// Atomically writes a small file into the data folder.
-    #[doc(hidden)]
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
@@ -177,7 +176,6 @@ impl Folder {
     }
 
     /// Chooses a new path for the socket in the temporary folder, and writes it to `DIR/socket`.
-    #[doc(hidden)]
     pub fn new_socket_elsewhere(&self) -> Result<PathBuf, StoreError> {
         let pointer = self.path.join("socket");
         let mut word = [0; 8];
@@ -307,7 +305,6 @@ impl SessionFolder {
     }
 
     /// Adds a blob. That is safe while a node runs.
-    #[doc(hidden)]
     pub fn put_blob(&self, bytes: &[u8]) -> Result<(), StoreError> {
         Disk::default().replace(&self.blobs().join(Hash::of(bytes).to_string()), &[bytes])
     }
@@ -326,7 +323,6 @@ impl SessionFolder {
     }
 
     /// The paths of this site's private training data.
-    #[doc(hidden)]
     pub fn private_data(&self) -> io::Result<Vec<PathBuf>> {
         let list = fs::read(self.path.join(PRIVATE_DATA))?;
         let lines = list.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -340,7 +336,6 @@ impl SessionFolder {
 
     /// Stores those paths durably, with the names of the files that lie in this folder. The paths are made absolute, since
     /// `run` may be started in another folder.
-    #[doc(hidden)]
     pub fn keep_private_data(&self, paths: &[PathBuf]) -> Result<(), StoreError> {
         let mut lines = Vec::new();
         for path in paths {

@@ -5,12 +5,10 @@ use super::{SessionFolder, StoreError};
 const FILE: &str = "stay-online";
 
 impl SessionFolder {
-    #[doc(hidden)]
     pub fn stay_online(&self) -> Result<(), StoreError> {
         self.put(FILE, b"")
     }
 
-    #[doc(hidden)]
     pub fn stays_online(&self) -> bool {
         self.path().join(FILE).exists()
     }

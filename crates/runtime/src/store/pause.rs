@@ -16,13 +16,11 @@ pub enum Pause {
 }
 
 impl SessionFolder {
-    #[doc(hidden)]
     pub fn pause(&self) -> Option<Pause> {
         let bytes = std::fs::read(self.path().join(FILE)).ok()?;
         Some(if bytes == OFFLINE { Pause::Offline } else { Pause::Training })
     }
 
-    #[doc(hidden)]
     pub fn set_pause(&self, pause: Option<Pause>) -> Result<(), StoreError> {
         match pause {
             Some(Pause::Training) => self.put(FILE, b""),

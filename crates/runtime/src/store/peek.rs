@@ -22,7 +22,10 @@ use super::{frame, plain};
 ///
 /// A running node deletes older snapshots: a page that vanished is [`StoreError::NotFound`], and
 /// worth another try.
-pub fn newest_snapshot(folder: &SessionFolder, charter: &Charter) -> Result<Option<Snapshot>, StoreError> {
+pub(crate) fn newest_snapshot(
+    folder: &SessionFolder,
+    charter: &Charter,
+) -> Result<Option<Snapshot>, StoreError> {
     let mut failed = None;
     let committees = read_committees(folder, charter)?;
     for height in snapshot_heights(folder)?.into_iter().rev() {
@@ -50,12 +53,16 @@ pub fn snapshot_heights(folder: &SessionFolder) -> Result<Vec<Height>, StoreErro
 }
 
 /// The record of a height's snapshot.
-pub fn snapshot_path(folder: &SessionFolder, height: Height) -> PathBuf {
+pub(crate) fn snapshot_path(folder: &SessionFolder, height: Height) -> PathBuf {
     numbered_path(&folder.pages(), height, SUFFIX)
 }
 
 /// What the record of a snapshot lists.
-pub fn read_listing(folder: &SessionFolder, session: Hash, height: Height) -> Result<Listing, StoreError> {
+pub(crate) fn read_listing(
+    folder: &SessionFolder,
+    session: Hash,
+    height: Height,
+) -> Result<Listing, StoreError> {
     snapshots::read_listing(&snapshot_path(folder, height), session, height)
 }
 
@@ -82,7 +89,7 @@ pub fn read_snapshot(
 }
 
 /// Checks the list of a snapshot that is being fetched, if there is one.
-pub fn check_taking(folder: &SessionFolder, session: Hash) -> Result<(), StoreError> {
+pub(crate) fn check_taking(folder: &SessionFolder, session: Hash) -> Result<(), StoreError> {
     let path = folder.pages().join(TAKING);
     match frame::read(&path, Kind::Offer, session) {
         Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -116,7 +116,7 @@ impl SessionStore {
     }
 
     /// Where the engine keeps its part of large checkpoints.
-    pub fn engine_files(&self) -> EngineFiles {
+    pub(crate) fn engine_files(&self) -> EngineFiles {
         EngineFiles::new(self.disk.clone(), self.folder.checkpoints())
     }
 
@@ -170,7 +170,7 @@ impl SessionStore {
     }
 
     /// Snapshots of this height and later stay; two always do.
-    pub fn retain_from(&mut self, height: Height) {
+    pub(crate) fn retain_from(&mut self, height: Height) {
         self.snapshots.retain_from(height);
     }
 
@@ -224,7 +224,7 @@ impl SessionStore {
     }
 
     /// The voters at every height.
-    pub fn committees(&self, charter: &Charter) -> Committees {
+    pub(crate) fn committees(&self, charter: &Charter) -> Committees {
         self.seatings.committees(charter)
     }
 

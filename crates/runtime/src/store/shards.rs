@@ -26,7 +26,6 @@ impl SessionFolder {
     }
 
     /// From now on no shard is deleted, and the missing ones are fetched.
-    #[doc(hidden)]
     pub fn keep_all_shards(&self) -> Result<(), StoreError> {
         self.put(KEEPS_ALL, b"")
     }

@@ -192,7 +192,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         "training {} on {} threads with batch size {batch} for about {} s",
         options.model, options.threads, options.seconds
     ));
-    let report = driftless_compute::bench::run_with(shape, base, engine, options.seconds)?;
+    let report = driftless_compute::bench::run(shape, base, engine, options.seconds)?;
     let object = json!({
         "tokens_per_second": report.tokens_per_second,
         "tokens_per_cpu_second": report.tokens_per_cpu_second,

@@ -23,7 +23,6 @@ use crate::terminal::streams::Stderr;
 #[command(
     after_help = "Examples:\n  driftless chat\n  driftless chat support --prompt \"Where is my order?\" --temperature 0"
 )]
-#[non_exhaustive]
 pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]

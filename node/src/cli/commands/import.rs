@@ -78,7 +78,7 @@ pub(crate) async fn run(
     let how =
         ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
     let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;
-    huggingface::export_with(folder.staging(), &imported.shape, &imported.parameters, &how)?;
+    huggingface::export(folder.staging(), &imported.shape, &imported.parameters, &how)?;
     folder.commit(&Inputs::new([&from]), |_| false).map_err(files::failed(&kept))?;
     let shape = imported.shape;
     let language = shape.language();

@@ -27,10 +27,9 @@ pub(crate) async fn run(host: &str, proxy: Option<Proxy>, output: Output) -> Res
     let addresses = addresses::seed_address(host)?;
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| CommandError::Failed(error.to_string()))?;
-    let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback(seed) };
-    let (control, mut events) = Control::start_behind(config, proxy.clone())
-        .await
-        .map_err(driftless_runtime::session::node::NodeError::from)?;
+    let config = ControlConfig { listen: Vec::new(), proxy: proxy.clone(), ..ControlConfig::loopback(seed) };
+    let (control, mut events) =
+        Control::start(config).await.map_err(driftless_runtime::session::node::NodeError::from)?;
     addresses.into_iter().for_each(|address| control.dial(address, None));
     let listed = match timeout(ANSWER, connected(&mut events)).await {
         Ok(Some(peer)) => control.request(*DIRECTORY, peer, Vec::new()).await.ok(),

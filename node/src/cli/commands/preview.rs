@@ -31,7 +31,6 @@ const OTHER_CONTEXT: usize = 2048;
 /// With --json, every sample is printed, in the order of the files and including the validation samples.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless preview --from smollm2/ --data chats.jsonl")]
-#[non_exhaustive]
 pub(crate) struct Options {
     /// The pretrained model, as for `new`. Its weights are not read.
     #[arg(long, value_name = "MODEL")]

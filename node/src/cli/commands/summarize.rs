@@ -203,7 +203,7 @@ pub(crate) fn merge_summaries(
     files::write(out, toml_of(&format!("{ROWS_PER_SITE} {rows}\n"), &schema)?, &Inputs::new(summaries))?;
     let object = json!({ "event": "merged", "out": out.to_string_lossy(), "schema": schema, "differences": differences });
     output.result(&object, || {
-        let mut lines = tables::lines_with(&schema, names);
+        let mut lines = tables::lines(&schema, names);
         lines.extend((!differences.is_empty()).then(|| "Where the sites differ:".into()));
         lines.extend(differences.iter().map(|line| format!("  {line}")));
         let (out, sites) = (out.display(), sites.len());

@@ -11,22 +11,15 @@
 //! | `sites` | private data and different speeds, for federated methods |
 //! | `slot` | `bench slot`: a demo with almost no training |
 
-#[allow(unreachable_pub)]
 mod child;
 mod children;
 mod dataset;
-#[allow(unreachable_pub)]
 mod processes;
-#[allow(unreachable_pub)]
 mod setup;
-#[allow(unreachable_pub)]
 mod sites;
 mod slot;
-#[allow(unreachable_pub)]
 mod summary;
-#[allow(unreachable_pub)]
 mod table;
-#[allow(unreachable_pub)]
 mod totals;
 
 use std::collections::BTreeMap;

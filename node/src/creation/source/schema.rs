@@ -159,7 +159,7 @@ pub(crate) fn quantiles(
 pub(crate) fn lines(described: &Described, statistics: [&str; 2]) -> Vec<String> {
     let left_out =
         described.left_out.iter().map(|out| format!("ignoring column {}: {}", out.name, out.reason));
-    tables::lines_with(&described.schema, statistics).into_iter().chain(left_out).collect()
+    tables::lines(&described.schema, statistics).into_iter().chain(left_out).collect()
 }
 
 /// For the models that expect zeros to stay zero.

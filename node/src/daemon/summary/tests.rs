@@ -10,8 +10,7 @@ fn measured(height: Height, loss: f64) -> Validation {
 
 #[test]
 fn a_rollback_undoes_the_results_between_its_target_and_its_block() {
-    let mut rollback = Rollback::default();
-    rollback.height = 10;
+    let rollback = Rollback { height: 10, ..Rollback::default() };
     let changes = [(12, Change::Pause), (20, Change::Rollback(rollback))];
     let undone = [9, 10, 11, 19, 20].map(|height| measured(height, 1.0).is_undone_by(&changes));
     assert_eq!(undone, [false, false, true, true, false]);

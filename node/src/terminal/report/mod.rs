@@ -350,7 +350,7 @@ pub fn reason(waiting: Waiting, wait: &Wait) -> String {
 }
 
 /// A short reason for a wait. Programs match these strings, so they must not change.
-pub fn waiting_for(waiting: Waiting) -> &'static str {
+pub(crate) fn waiting_for(waiting: Waiting) -> &'static str {
     match waiting {
         Waiting::No => "nothing",
         Waiting::Certificate => "the certificate of the current round",
@@ -366,7 +366,7 @@ pub fn waiting_for(waiting: Waiting) -> &'static str {
 }
 
 /// An ending, in one word.
-pub fn ending_word(ending: Ending) -> &'static str {
+pub(crate) fn ending_word(ending: Ending) -> &'static str {
     match ending {
         Ending::Complete => "complete",
         Ending::Left => "left",

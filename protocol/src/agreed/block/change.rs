@@ -11,7 +11,6 @@ use crate::basics::identity::{Hash, PeerKey, Signed};
 /// A change to a running session. It holds from the block after the one that has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(tag = "change", content = "value", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Change {
     /// The session and its learning rate schedule end at this many counted tokens.
     End(u64),
@@ -32,13 +31,11 @@ pub enum Change {
     /// The model returns to an earlier state.
     Rollback(Rollback),
     /// The signer's upload bandwidth is this many bytes per second. Unlike the others, this is a statement of any member.
-    #[doc(hidden)]
     Uplink(u64),
 }
 
 /// An earlier certified state, and the blob that has its parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Rollback {
     /// The height of that state.
     pub height: Height,
@@ -66,19 +63,16 @@ impl Change {
 
 impl Block {
     /// The owner's first change, if the block has one.
-    #[doc(hidden)]
     pub fn change(&self) -> Option<Change> {
         self.changes().next()
     }
 
     /// The changes that it makes. Those that come with a reset only show who the owner is.
-    #[doc(hidden)]
     pub fn changes(&self) -> impl Iterator<Item = Change> {
         change_requests(&self.items).filter(|_| self.reset().is_none()).map(|request| request.content.change)
     }
 
     /// The rollback that it makes.
-    #[doc(hidden)]
     pub fn rollback(&self) -> Option<Rollback> {
         self.changes().find_map(Change::rollback)
     }

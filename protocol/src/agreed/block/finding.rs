@@ -20,7 +20,6 @@ pub struct Finding {
 
 /// Why a contribution failed a spot check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-#[non_exhaustive]
 pub enum Defect {
     /// All its values are zero.
     Zeros,

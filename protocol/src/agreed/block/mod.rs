@@ -11,10 +11,8 @@ mod roster;
 
 pub use certificate::{Certificate, CertifiedBlock, Proposal, Step, Vote};
 pub(crate) use change::change_requests;
-#[doc(hidden)]
 pub use change::{Change, ChangeRequest, Rollback};
 pub use finding::{Defect, Finding};
-#[doc(hidden)]
 pub use roster::{Roster, RoundKey};
 
 use bincode::{Decode, Encode};
@@ -262,7 +260,6 @@ pub enum Item {
     /// A member declares its noise, or that validation has stopped improving (rules 6).
     Declare(Signed<super::membership::Declaration>),
     /// The owner changes the session.
-    #[doc(hidden)]
     Change(Signed<ChangeRequest>),
 }
 

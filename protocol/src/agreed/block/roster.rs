@@ -44,7 +44,7 @@ impl Roster {
     }
 
     /// Whether it has enough sites for a sum. A roster with fewer only records who was absent.
-    pub fn is_sufficient(&self) -> bool {
+    pub(crate) fn is_sufficient(&self) -> bool {
         self.keys.len() >= usize::from(self.threshold)
     }
 

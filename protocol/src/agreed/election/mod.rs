@@ -23,7 +23,6 @@ use crate::basics::mutant::Mutant;
 /// filled.
 pub(crate) const FEWEST: usize = 4;
 /// The number of counted slots that a candidate needs.
-#[doc(hidden)]
 pub const CANDIDATE_SLOTS: u32 = 64;
 /// With quick seats, a candidate for one of the first four needs only this many, in a row.
 pub(crate) const QUICK_SLOTS: u32 = 2;
@@ -64,7 +63,7 @@ pub(crate) fn seat_again(control: &mut ControlPage, key: &PeerKey) {
 
 /// Seats whose holders were absent for as many consecutive blocks as there are seats, according to
 /// enough proposers that at least one is honest.
-pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
+pub(crate) fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
     let seats = control.seats.len();
     let byzantine = seats.saturating_sub(1) / 3;
     let is_silent = move |attendance: &Attendance| {
@@ -330,7 +329,7 @@ impl Sitting {
 
     /// Keeps only those blocks that form a chain of committee changes starting here. The rest cannot be
     /// verified.
-    pub fn keep_leading(&self, charter: &Charter, blocks: &mut Vec<CertifiedBlock>) {
+    pub(crate) fn keep_leading(&self, charter: &Charter, blocks: &mut Vec<CertifiedBlock>) {
         let mut sitting = self.clone();
         blocks.retain(|block| block.block.seating().is_some() && sitting.advance(charter, block));
     }

@@ -92,7 +92,6 @@ impl Data {
     }
 
     /// The sheet of a shared workbook, if the manifest names one.
-    #[doc(hidden)]
     pub fn sheet(&self) -> Option<&str> {
         if let Data::Table { rows: Rows::Sheet { name, .. }, .. } = self { Some(name) } else { None }
     }

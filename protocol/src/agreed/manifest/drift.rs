@@ -12,7 +12,6 @@ use crate::method::{Combine, Method};
 
 impl Manifest {
     /// The places of the gradients, if the session has them.
-    #[doc(hidden)]
     pub fn gradients(&self) -> Option<Range<usize>> {
         let trained = self.drift_correction?.min(self.model.parameters()) as usize;
         let start = trained.next_multiple_of(BLOCK);
@@ -20,7 +19,6 @@ impl Manifest {
     }
 
     /// The places of the padding, the gradients and any values about those, which are no part of the model. It is empty without them.
-    #[doc(hidden)]
     pub fn added_values(&self) -> Range<usize> {
         // Voters cannot measure masked gradients, so each site adds its gradient's length, and whether it has bounded that.
         let lengths = if self.bounded_gradients && self.is_masked() { 2 } else { 0 };
@@ -34,7 +32,6 @@ impl Manifest {
     }
 
     /// The number of the model's own values.
-    #[doc(hidden)]
     pub fn own_parameters(&self) -> u64 {
         self.model.parameters().saturating_sub(self.added_values().len() as u64)
     }
@@ -49,7 +46,6 @@ impl Manifest {
     }
 
     /// Whether the method and the codec suit the extension `drift_correction`.
-    #[doc(hidden)]
     pub fn may_correct_drift(&self) -> bool {
         let codec = self.method.codec();
         self.has_fedavgs_merge()

@@ -18,7 +18,6 @@ impl Manifest {
     }
 
     /// Whether running statistics are averaged: as a fragment of their own, or because the method takes plain means anyway.
-    #[doc(hidden)]
     pub fn averages_statistics(&self) -> bool {
         let is_uncompressed = matches!(self.method.codec(), Some(Codec::F32 | Codec::Masked));
         let has_own_fragment = self.method.fragments() > 1 && !self.is_masked();
@@ -32,20 +31,17 @@ impl Manifest {
     }
 
     /// The fragment that consists of running statistics, and their number.
-    #[doc(hidden)]
     pub fn statistics_fragment(&self) -> Option<(usize, u64)> {
         let (last, values) = (usize::from(self.method.fragments()).checked_sub(1)?, self.statistics);
         (values > 0 && last > 0 && !self.is_masked()).then_some((last, values))
     }
 
     /// The codec of a fragment, if it is not the method's.
-    #[doc(hidden)]
     pub fn exact_codec(&self, fragment: usize) -> Option<Codec> {
         self.statistics_fragment().filter(|(own, _)| *own == fragment).map(|_| Codec::F32)
     }
 
     /// Whether the extension `fast_voters` applies. It believes what members say about their links, so they must be invited.
-    #[doc(hidden)]
     pub fn may_have_fast_voters(&self) -> bool {
         self.combine.encoding().is_some() && self.admission != Admission::Open
     }
@@ -166,7 +162,6 @@ impl Manifest {
     }
 
     /// The files that the extensions name.
-    #[doc(hidden)]
     pub fn further_files(&self) -> Vec<DataFile> {
         self.copied_files
             .iter()

@@ -10,10 +10,8 @@ use crate::method::codec::Codec;
 use crate::method::{Combine, EncodedMean, Method};
 
 /// What replaces the manifest's settings in the slots that open while the voters are fast.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct FastRounds {
     /// The codec of the updates. They are longer than the usual ones, so a block shows which kind it counts.
     pub update: Codec,
@@ -63,7 +61,6 @@ impl FastRounds {
 
 impl Manifest {
     /// The session as it runs while its voters are fast, if that differs. It is meant for estimates.
-    #[doc(hidden)]
     pub fn with_fast_rounds(&self) -> Option<Manifest> {
         let mut manifest = self.clone();
         let fast = manifest.fast_rounds.take()?;

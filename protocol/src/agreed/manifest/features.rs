@@ -7,9 +7,7 @@ use super::{
 use crate::method::{Combine, Method};
 
 /// One answer for each behaviour that differs between versions of the rules.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Features {
     /// Only members and invited peers receive the session's messages and data.
     pub closed: bool,
@@ -91,13 +89,11 @@ impl Manifest {
     }
 
     /// The number of members that must join before training starts.
-    #[doc(hidden)]
     pub fn required_members(&self) -> u16 {
         self.min_members.max(self.data.start_with())
     }
 
     /// Whether a member takes further steps on a fragment while its update is under way.
-    #[doc(hidden)]
     pub fn trains_during_exchanges(&self) -> bool {
         matches!(self.method, Method::StreamingDiLoCo(_) | Method::TernLoCo(_))
             && self.method.overrun_steps() > 0
@@ -105,14 +101,12 @@ impl Manifest {
 
     /// Whether a merge overwrites most of the steps that were taken during its exchange, although they are counted. The extension
     /// `keeps_steps` prevents that.
-    #[doc(hidden)]
     pub fn overwrites_steps(&self) -> bool {
         matches!(&self.method, Method::StreamingDiLoCo(method) if method.overwrites_steps())
             && !self.features().keeps_steps
     }
 
     /// Sets the extension `keeps_steps` if a new session needs it, and its rules allow extensions.
-    #[doc(hidden)]
     pub fn keep_steps(&mut self) {
         if self.overwrites_steps() && self.features().extensions {
             self.keeps_steps = true;
@@ -120,7 +114,6 @@ impl Manifest {
     }
 
     /// The warning for a session that [overwrites steps](Self::overwrites_steps).
-    #[doc(hidden)]
     pub fn overwriting_warning(&self) -> Option<String> {
         self.overwrites_steps().then(|| {
             format!(
@@ -152,7 +145,6 @@ impl Manifest {
     }
 
     /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
-    #[doc(hidden)]
     pub fn features(&self) -> Features {
         let strict = self.rules >= STRICT_RULES;
         let table = strict && self.data.schema().is_some() && !self.old_table_reading;

@@ -7,10 +7,8 @@ use super::ManifestError;
 use super::check::need;
 
 /// The size of the validation set that is taken from a dataset without one of its own.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum HeldOut {
     /// This share of the conversations and completions, from all over the dataset, and of the documents' text, from its end.
     Share(f32),

@@ -15,7 +15,6 @@ impl Manifest {
     }
 
     /// The bytes that masked gradients and statistics add to an update, beyond the codec's length.
-    #[doc(hidden)]
     pub fn wide_bytes(&self) -> u64 {
         if self.is_masked() { self.fixed_point().wide_bytes() } else { 0 }
     }

@@ -58,23 +58,17 @@ use crate::method::{Combine, MethodNumberError, Rules};
 use crate::model::ModelError;
 use crate::model::layout::Layout;
 
-#[doc(hidden)]
 pub use fast_rounds::FastRounds;
-#[doc(hidden)]
 pub use features::Features;
 pub use fields::Manifest;
-#[doc(hidden)]
 pub use held_out::HeldOut;
 pub use origin::{Accompanied, Origin, Parent};
-#[doc(hidden)]
 pub use planned_link::PlannedLink;
 pub use preset::Preset;
-#[doc(hidden)]
 pub use recipe::Recipe;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
 pub use schema::{Bins, Column, Gaps, Kind, Label, Rows, Scale, Schema, SiteSettings, Target, Weight};
 pub use signed::SignedManifest;
-#[doc(hidden)]
 pub use timed_rounds::TimedRounds;
 
 /// The inner optimizer.
@@ -252,7 +246,6 @@ impl Manifest {
     /// The most bytes of a manifest, as TOML or signed, unless its origin has more than 8,000 pages.
     pub const MAX_BYTES: usize = 256 << 10;
     /// The most bytes of any signed manifest.
-    #[doc(hidden)]
     pub const MAX_SIGNED_BYTES: usize = Manifest::MAX_BYTES + 32 * origin::MAX_PAGES;
 
     /// The most bytes of this manifest when it is signed.
@@ -334,7 +327,6 @@ impl Manifest {
 
     /// Whether any key may contribute to a clipped mean. From [`STRICT_RULES`] on, contributions to such a session are
     /// clipped by chunk and spot-checked.
-    #[doc(hidden)]
     pub fn averages_unknown_members(&self) -> bool {
         let is_mean = matches!(self.combine, Combine::Mean | Combine::EncodedMean(_));
         self.admission == Admission::Open

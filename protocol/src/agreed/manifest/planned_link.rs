@@ -7,10 +7,8 @@ use super::ManifestError;
 use super::check::need;
 
 /// A member's bandwidth, in bytes per second.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PlannedLink {
     /// The upload bandwidth.
     pub up: u64,

@@ -7,10 +7,8 @@ use super::check::{check_file, need};
 use super::{DataFile, Manifest, ManifestError};
 
 /// What the Python package's trainer needs beside the pretrained model. It holds numbers and tokens, and never code.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Recipe {
     /// The rank of the adapters, unless the whole model is trained.
     pub lora: Option<u16>,

@@ -173,7 +173,6 @@ impl Schema {
     pub const MAX_WORDS: usize = 1024;
 
     /// The category or class that takes every value that is not listed.
-    #[doc(hidden)]
     pub const OTHER: &str = "(other)";
 
     /// Whether a column needs rules 6.

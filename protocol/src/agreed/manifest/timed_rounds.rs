@@ -6,10 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::basics::time::Span;
 
 /// The least length of a round. It lasts longer if its exchanges do.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TimedRounds {
     /// A round takes at least this long, unless the session would then have too few.
     #[serde(with = "super::text::span")]

@@ -6,7 +6,6 @@ use crate::basics::identity::{PeerKey, Signed};
 
 impl ControlPage {
     /// The owner's changes with the heights of their blocks, oldest first.
-    #[doc(hidden)]
     pub fn changes(&self) -> &[(Height, Change)] {
         &self.changes
     }
@@ -17,32 +16,27 @@ impl ControlPage {
     }
 
     /// The tokens at which the owner has set the end.
-    #[doc(hidden)]
     pub fn changed_end(&self) -> Option<u64> {
         self.changed(|change| if let Change::End(tokens) = change { Some(tokens) } else { None }).next()
     }
 
     /// The periods that the owner has set, the latest first.
-    #[doc(hidden)]
     pub fn changed_periods(&self) -> impl Iterator<Item = u32> {
         self.changed(|change| if let Change::Period(steps) = change { Some(steps) } else { None })
     }
 
     /// The value of the [`Change::LearningRate`] that holds.
-    #[doc(hidden)]
     pub fn rate_in_millionths(&self) -> u32 {
         let rate = |change| if let Change::LearningRate(rate) = change { Some(rate) } else { None };
         self.changed(rate).next().unwrap_or(Change::WHOLE_RATE)
     }
 
     /// The factor on the manifest's inner learning rates.
-    #[doc(hidden)]
     pub fn rate_factor(&self) -> f32 {
         self.rate_in_millionths() as f32 / Change::WHOLE_RATE as f32
     }
 
     /// Whether the owner has paused training.
-    #[doc(hidden)]
     pub fn is_paused(&self) -> bool {
         let pause = |change| matches!(change, Change::Pause | Change::Resume).then_some(change);
         self.changed(pause).next() == Some(Change::Pause)
@@ -89,13 +83,11 @@ impl ControlPage {
     }
 
     /// Whether this key may rejoin although its invitation is revoked.
-    #[doc(hidden)]
     pub fn is_established(&self, key: &PeerKey) -> bool {
         self.established.binary_search(key).is_ok()
     }
 
     /// The present members, and the former ones that may rejoin with a revoked invitation. Some may be banned.
-    #[doc(hidden)]
     pub fn members_and_established(&self) -> impl Iterator<Item = PeerKey> {
         let former = self.established.iter().copied().filter(|key| self.index_of(key).is_none());
         self.members.iter().map(|member| member.key).chain(former)

@@ -29,7 +29,7 @@ pub struct Noise {
 
 /// The latest start of the learning rate schedule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct ScheduleStart {
+pub(crate) struct ScheduleStart {
     /// Its height.
     pub height: Height,
     /// The tokens that had been counted by then.
@@ -51,32 +51,27 @@ impl ControlPage {
     }
 
     /// The latest declaration of each member that has made one, ascending by key.
-    #[doc(hidden)]
     pub fn declarations(&self) -> &[(PeerKey, Declaration)] {
         self.declared().map_or(&[], |declared| &declared.members)
     }
 
     /// A member's latest declaration.
-    #[doc(hidden)]
     pub fn declaration(&self, key: &PeerKey) -> Option<Declaration> {
         let all = self.declarations();
         all.binary_search_by_key(key, |(member, _)| *member).ok().map(|at| all[at].1)
     }
 
     /// Whether training has stopped because the validation loss no longer improves.
-    #[doc(hidden)]
     pub fn has_converged(&self) -> bool {
         self.declared().is_some_and(|declared| declared.converged)
     }
 
     /// Where the learning rate schedule began.
-    #[doc(hidden)]
-    pub fn schedule_start(&self) -> ScheduleStart {
+    pub(crate) fn schedule_start(&self) -> ScheduleStart {
         self.declared().map(|declared| declared.start).unwrap_or_default()
     }
 
     /// The tokens that have been counted since then.
-    #[doc(hidden)]
     pub fn scheduled_tokens(&self) -> u64 {
         self.counted_tokens.saturating_sub(self.schedule_start().tokens)
     }
@@ -111,7 +106,6 @@ impl ControlPage {
     }
 
     /// Whether a member has declared a privacy budget.
-    #[doc(hidden)]
     pub fn has_privacy_budgets(&self) -> bool {
         self.declarations().iter().any(|(_, declaration)| declaration.noise.is_some())
     }

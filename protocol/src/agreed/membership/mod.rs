@@ -18,12 +18,12 @@ mod tests;
 mod uplinks;
 
 pub use declarations::Declarations;
-#[doc(hidden)]
-pub use declarations::{Declaration, Noise, ScheduleStart};
+pub use declarations::{Declaration, Noise};
 pub use encoding::Layout;
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
-pub use selection::{Draw, NEWCOMER_SLOTS};
+pub use selection::Draw;
+pub(crate) use selection::NEWCOMER_SLOTS;
 pub use sites::Site;
 pub use uplinks::Uplink;
 pub(crate) use uplinks::can_serve_all;
@@ -40,9 +40,9 @@ use crate::basics::wire::{self, Tail};
 /// The most members a session has.
 pub const MAX_MEMBERS: usize = 4096;
 /// A member is removed after it was selected for this many consecutive slots without being counted.
-pub const MISSED_LIMIT: u16 = 8;
+pub(crate) const MISSED_LIMIT: u16 = 8;
 /// Bytes of the largest control page.
-pub const MAX_CONTROL_BYTES: usize = 4 << 20;
+pub(crate) const MAX_CONTROL_BYTES: usize = 4 << 20;
 
 /// A contributor.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -171,7 +171,7 @@ impl ControlPage {
     }
 
     /// The genesis control page of a session that resumes from another.
-    pub fn genesis_after(
+    pub(crate) fn genesis_after(
         done: Progress,
         streams: u16,
         seats: Vec<PeerKey>,
@@ -217,13 +217,11 @@ impl ControlPage {
     }
 
     /// The sites of the open round of secure aggregation, once a block has fixed them.
-    #[doc(hidden)]
     pub fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }
 
     /// The next slot of stream 0 to close.
-    #[doc(hidden)]
     pub fn next_slot(&self) -> Slot {
         Slot { stream: 0, ordinal: self.closed.first().copied().unwrap_or(0) }
     }

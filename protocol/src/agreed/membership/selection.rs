@@ -15,7 +15,7 @@ use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 
 /// Counted slots below which a member is a newcomer.
-pub const NEWCOMER_SLOTS: u32 = 8;
+pub(crate) const NEWCOMER_SLOTS: u32 = 8;
 
 /// The members selected for one ordinal of every stream.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -30,7 +30,6 @@ impl ControlPage {
     }
 
     /// A member's declared upload bandwidth in bytes per second, or zero if it is unknown.
-    #[doc(hidden)]
     pub fn uplink(&self, key: &PeerKey) -> u64 {
         self.uplink_of(key).map_or(0, |uplink| uplink.rate)
     }
@@ -48,7 +47,6 @@ impl ControlPage {
     }
 
     /// Whether every voter's link is so much faster than the usual one that the voters forward the updates and serve the results.
-    #[doc(hidden)]
     pub fn has_fast_voters(&self) -> bool {
         let slowest = self.seats.iter().map(|key| self.uplink(key)).min().unwrap_or(0);
         slowest > 0

@@ -136,7 +136,7 @@ impl CandidateJob {
 
     /// Makes the job fail if a contribution contradicts one of these audits.
     #[must_use]
-    pub fn with_audits(self, audits: Arc<[Audit]>) -> CandidateJob {
+    pub(crate) fn with_audits(self, audits: Arc<[Audit]>) -> CandidateJob {
         CandidateJob { audits, ..self }
     }
 
@@ -187,7 +187,6 @@ impl CandidateJob {
     }
 
     /// Like [`run`](Self::run), with what a voter needs besides the state.
-    #[doc(hidden)]
     pub fn compute(mut self, read: Read<'_>) -> Result<Computed, CandidateError> {
         if !crate::method::float_environment_is_standard() {
             return Err(CandidateError::FloatEnvironment);

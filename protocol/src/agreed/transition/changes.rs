@@ -24,7 +24,6 @@ pub(crate) fn change_scope(charter: &Charter) -> Scope {
 
 impl Change {
     /// Whether both are values of one setting, so that the later one replaces the earlier one.
-    #[doc(hidden)]
     pub fn has_setting_of(self, other: Change) -> bool {
         match (self, other) {
             (Change::Ban(key) | Change::Unban(key), Change::Ban(other) | Change::Unban(other)) => {
@@ -36,7 +35,6 @@ impl Change {
     }
 
     /// Whether the session has what this change asks for.
-    #[doc(hidden)]
     pub fn is_in_effect(self, charter: &Charter, control: &ControlPage) -> bool {
         let Change::Rollback(wanted) = self else { return redundancy(charter, control, self).is_some() };
         let later = control.changes().iter().filter(|(at, _)| *at > wanted.asked_at);
@@ -72,7 +70,6 @@ fn redundancy(charter: &Charter, control: &ControlPage, change: Change) -> Optio
 }
 
 /// Whether `by` may make this change now.
-#[doc(hidden)]
 pub fn check_change(
     charter: &Charter,
     control: &ControlPage,

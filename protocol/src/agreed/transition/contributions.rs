@@ -28,7 +28,7 @@ pub(super) struct Ground<'a> {
 
 impl Ground<'_> {
     /// The members selected for a slot that may close next.
-    pub fn drawn(&self, slot: Slot) -> Result<Vec<PeerKey>, Invalid> {
+    pub(super) fn drawn(&self, slot: Slot) -> Result<Vec<PeerKey>, Invalid> {
         let Ground { charter, control, .. } = self;
         let next = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
         if charter.manifest.method.is_asynchronous()
@@ -44,7 +44,7 @@ impl Ground<'_> {
     }
 
     /// Checks that all the contributions may be counted. Returns the selected members.
-    pub fn check(&self, closing: &Closing) -> Result<Vec<PeerKey>, Invalid> {
+    pub(super) fn check(&self, closing: &Closing) -> Result<Vec<PeerKey>, Invalid> {
         let slot = closing.slot;
         let (selected, base) = (self.drawn(slot)?, (self.base)(slot));
         let mut previous = None;

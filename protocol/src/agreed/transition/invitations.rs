@@ -24,7 +24,6 @@ pub fn check_guest(
 }
 
 /// Like [`check_guest`], but also returns the invitation's issuer.
-#[doc(hidden)]
 pub fn check_invited(
     charter: &Charter,
     control: &ControlPage,
@@ -126,7 +125,6 @@ fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
 }
 
 /// Whether this peer may issue invitations.
-#[doc(hidden)]
 pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
     charter.issuers(control).any(|issuer| issuer == *key) || control.delegates.binary_search(key).is_ok()
 }
@@ -155,7 +153,6 @@ pub(super) fn revoked(
 }
 
 /// Checks that `by` may revoke `key`, and returns the entry that this adds to the list of banned keys.
-#[doc(hidden)]
 pub fn check_revocation(
     charter: &Charter,
     control: &ControlPage,
@@ -185,7 +182,6 @@ pub fn check_revocation(
 }
 
 /// Whether a block has banned `key`, or holds `issuer`'s revocation of its own ticket with that key.
-#[doc(hidden)]
 pub fn is_revoked(control: &ControlPage, issuer: PeerKey, key: PeerKey) -> bool {
     [key, own_ticket(issuer, key)].iter().any(|entry| control.convicted.binary_search(entry).is_ok())
 }

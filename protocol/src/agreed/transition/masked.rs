@@ -19,7 +19,7 @@ use crate::method::masking::{self, FEWEST, MAX_SITE_WEIGHT, MOST, Mask, Masked, 
 
 /// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
 /// afterwards.
-pub fn weight(charter: &Charter, work: &Work) -> u64 {
+pub(crate) fn weight(charter: &Charter, work: &Work) -> u64 {
     wanted_weight(charter, work).clamp(1, MAX_SITE_WEIGHT)
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn wanted_weight(charter: &Charter, work: &Work) -> u64 {
 }
 
 /// The masked contributions of a closing.
-pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<'a>> {
+pub(crate) fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<'a>> {
     let masked = closing.counted.iter().filter_map(|counted| {
         let site = control.members.get(usize::from(counted.member))?.key;
         let Payload::Masked { root, sealed, .. } = &counted.payload else { return None };
@@ -42,7 +42,7 @@ pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<
 }
 
 /// The fewest contributions that the sum of the open round may have.
-pub fn fewest(control: &ControlPage) -> usize {
+pub(crate) fn fewest(control: &ControlPage) -> usize {
     control.roster().map_or(FEWEST, |roster| roster.threshold.into())
 }
 
@@ -62,7 +62,7 @@ pub(super) fn check_turn(charter: &Charter, before: &ControlPage, items: &[Item]
 }
 
 /// Whether a site signed this key for this slot, and it is a point on the curve.
-pub fn is_round_key(charter: &Charter, slot: Slot, key: &Signed<RoundKey>) -> bool {
+pub(crate) fn is_round_key(charter: &Charter, slot: Slot, key: &Signed<RoundKey>) -> bool {
     let scope = RoundKey::scope(charter.session);
     key.content.slot == slot
         && charter.cache.signatures.holds(&key.by, Domain::RoundKey, scope, &key.content, &key.signature)
@@ -70,7 +70,7 @@ pub fn is_round_key(charter: &Charter, slot: Slot, key: &Signed<RoundKey>) -> bo
 }
 
 /// Checks everything about a roster that does not depend on the state.
-pub fn check_roster(charter: &Charter, slot: Slot, roster: &Roster) -> Result<(), &'static str> {
+pub(crate) fn check_roster(charter: &Charter, slot: Slot, roster: &Roster) -> Result<(), &'static str> {
     let keys = &roster.keys;
     if !(FEWEST..=MOST).contains(&keys.len()) || keys.windows(2).any(|pair| pair[0].by >= pair[1].by) {
         return Err("a roster must list 3 to 10 sites in ascending order");
@@ -157,7 +157,7 @@ pub(super) fn unmask(
 }
 
 /// The masks that remain in a gathered sum, if the shares are enough to recover them.
-pub fn recover(
+pub(crate) fn recover(
     control: &ControlPage,
     closing: &Closing,
     revealed: &[Signed<Unmasking>],
@@ -168,7 +168,7 @@ pub fn recover(
 }
 
 /// Whether a member signed these shares for the sum in this state.
-pub fn is_unmasking(
+pub(crate) fn is_unmasking(
     charter: &Charter,
     scope: Scope,
     control: &ControlPage,

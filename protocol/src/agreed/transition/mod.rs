@@ -7,25 +7,21 @@
 
 mod candidate;
 mod changes;
-#[allow(unreachable_pub)]
 mod contributions;
 mod declarations;
 mod federated;
 pub(crate) mod findings;
 mod invitations;
 mod leasing;
-#[allow(unreachable_pub)]
 pub(crate) mod masked;
 mod rollback;
 mod statements;
 mod uplinks;
 
 pub use super::plan::{Aggregation, Federated, Part, Plan};
-#[doc(hidden)]
 pub use candidate::Computed;
 pub(crate) use candidate::UpdateSizes;
 pub use candidate::{CandidateError, CandidateJob};
-#[doc(hidden)]
 pub use changes::check_change;
 pub(crate) use changes::{change_scope, check_requests};
 pub use contributions::blob_root;
@@ -35,7 +31,7 @@ pub(crate) use federated::check_update;
 pub(crate) use invitations::may_stand;
 pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
 pub(crate) use leasing::SCHEDULE_PARTS;
-pub use statements::{JOIN_AGE, LEAVE_AGE};
+pub(crate) use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 pub(crate) use uplinks::check_uplink;
 

@@ -12,10 +12,10 @@ use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed};
 use crate::basics::mutant::Mutant;
 
 /// How many heights old a leave may be.
-pub const LEAVE_AGE: u64 = 1024;
+pub(crate) const LEAVE_AGE: u64 = 1024;
 /// How many heights old a join request may be. It is short, because requests are public and a replayed
 /// one must not bring back a member that left.
-pub const JOIN_AGE: u64 = 16;
+pub(crate) const JOIN_AGE: u64 = 16;
 
 pub(super) fn is_recent(at: Height, height: Height, age: u64) -> bool {
     height < at && at - height <= age

@@ -62,7 +62,7 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 }
 
 /// Encodes a value in front of `bytes`, reusing their buffer because they may be very large.
-pub fn encode_before<T: Encode>(value: T, mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn encode_before<T: Encode>(value: T, mut bytes: Vec<u8>) -> Vec<u8> {
     let mut front = encode(&value);
     drop(value);
     let length = bytes.len();
@@ -88,7 +88,11 @@ pub const HARD_LIMIT: usize = 16 << 20;
 ///
 /// # Errors
 /// Bytes that are too long, malformed, or followed by others.
-pub fn decode_large<T: Decode<()>>(what: &'static str, bytes: &[u8], limit: usize) -> Result<T, WireError> {
+pub(crate) fn decode_large<T: Decode<()>>(
+    what: &'static str,
+    bytes: &[u8],
+    limit: usize,
+) -> Result<T, WireError> {
     if bytes.len() > limit {
         return Err(WireError::TooLong { what, found: bytes.len(), limit });
     }

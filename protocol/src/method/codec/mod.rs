@@ -26,7 +26,6 @@ mod f32;
 mod largest;
 mod masked;
 mod name;
-#[allow(unreachable_pub)]
 mod noise;
 mod random;
 mod sections;
@@ -189,13 +188,13 @@ impl Codec {
     }
 
     /// Whether the codec drops values and so needs error feedback.
-    pub fn wants_error_feedback(&self) -> bool {
+    pub(crate) fn wants_error_feedback(&self) -> bool {
         matches!(self, Codec::Sign | Codec::TopK(_) | Codec::RandK(_) | Codec::Ternary(_))
     }
 
     /// Whether the compression error is never larger in norm than the input (in expectation, for random
     /// indices).
-    pub fn is_contraction(&self) -> bool {
+    pub(crate) fn is_contraction(&self) -> bool {
         !matches!(self, Codec::Uniform { .. })
     }
 
@@ -229,7 +228,12 @@ impl Codec {
 
     /// `accumulator[i] += weight * value[i]`: a multiplication, then an addition, for every value that is
     /// sent. On an error the accumulator is as it was.
-    pub fn decode_add(&self, bytes: &[u8], weight: f32, accumulator: &mut [f32]) -> Result<(), CodecError> {
+    pub(crate) fn decode_add(
+        &self,
+        bytes: &[u8],
+        weight: f32,
+        accumulator: &mut [f32],
+    ) -> Result<(), CodecError> {
         self.check(bytes, accumulator.len()).map(|()| self.add_checked(bytes, weight, accumulator))
     }
 
@@ -252,7 +256,7 @@ impl Codec {
 
     /// Visits all values that are sent, in order, in blocks of 256 of which only the last may be shorter:
     /// whatever is not sent is zero. An error may come after some visits.
-    pub fn for_each_block(
+    pub(crate) fn for_each_block(
         &self,
         bytes: &[u8],
         values: usize,

@@ -10,7 +10,7 @@ pub(super) struct Noise(u32);
 
 impl Noise {
     /// Those of block number `block` under `key`.
-    pub fn of_block(key: u64, block: usize) -> Noise {
+    pub(super) fn of_block(key: u64, block: usize) -> Noise {
         let mut word = key ^ (block as u64).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         word = (word ^ word >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         word = (word ^ word >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -18,7 +18,7 @@ impl Noise {
     }
 
     /// Word number `index`.
-    pub fn word(self, index: u32) -> u32 {
+    pub(super) fn word(self, index: u32) -> u32 {
         let mut word = self.0.wrapping_add(index.wrapping_mul(0x9e37_79b9));
         word = (word ^ word >> 16).wrapping_mul(0x7feb_352d);
         word = (word ^ word >> 15).wrapping_mul(0x846c_a68b);
@@ -26,7 +26,7 @@ impl Noise {
     }
 
     /// Word number `index` as a number in \[0, 1) with 24 bits.
-    pub fn unit(self, index: u32) -> f32 {
+    pub(super) fn unit(self, index: u32) -> f32 {
         (self.word(index) >> 8) as i32 as f32 * (1.0 / (1 << 24) as f32)
     }
 }

@@ -33,7 +33,7 @@ pub struct TopK {
 
 impl TopK {
     /// The largest chunk, in values.
-    pub const MAX_CHUNK: u32 = 1 << 16;
+    pub(crate) const MAX_CHUNK: u32 = 1 << 16;
 
     /// Values of a chunk.
     fn chunk(&self, values: usize) -> usize {

@@ -50,9 +50,10 @@ pub struct Ef21 {
 
 impl Ef21 {
     /// Replicated arrays beside the g_j: the outer parameters.
-    pub const ARRAYS: usize = 1;
+    pub(crate) const ARRAYS: usize = 1;
     /// Keeps one value in 64, unquantized.
-    pub const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: false });
+    pub(crate) const CODEC: Codec =
+        Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: false });
     /// The default limit on members.
     pub const MEMBERS: u16 = 32;
     /// The codec of a member's first contribution, for which there is no estimate yet.

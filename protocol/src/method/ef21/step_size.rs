@@ -35,12 +35,12 @@ impl Smoothness {
     }
 
     /// The root of the mean square of the members' constants.
-    pub fn quadratic_mean(&self) -> f64 {
+    pub(crate) fn quadratic_mean(&self) -> f64 {
         (self.each.iter().map(|l| l * l).sum::<f64>() / self.members()).sqrt()
     }
 
     /// Their mean.
-    pub fn arithmetic_mean(&self) -> f64 {
+    pub(crate) fn arithmetic_mean(&self) -> f64 {
         self.each.iter().sum::<f64>() / self.members()
     }
 

@@ -76,7 +76,7 @@ fn staleness() -> Staleness {
 
 impl FedCompass {
     /// Replicated arrays: the outer parameters.
-    pub const ARRAYS: usize = 1;
+    pub(crate) const ARRAYS: usize = 1;
 
     /// The paper's hyperparameters, with the given largest number of steps.
     pub fn of(most_steps: u32, codec: Codec) -> FedCompass {

@@ -24,15 +24,13 @@ struct RoundKeys {
 
 impl Round {
     /// The keys of rules 5.
-    #[doc(hidden)]
     pub fn with_identity_keys(self, signer: &Signer) -> Keyring<'_> {
         Keyring { round: self, site: signer.key(), secret: signer, round_keys: None }
     }
 
     /// The keys of rules 6. `keys` pairs each site's identity with its public key for this round, and `secret` is the
     /// private key of `site` for this round.
-    #[doc(hidden)]
-    pub fn with_round_keys(
+    pub(crate) fn with_round_keys(
         self,
         site: PeerKey,
         secret: &Signer,

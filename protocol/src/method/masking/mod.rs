@@ -18,7 +18,6 @@
 
 mod fixed_point;
 mod keys;
-#[allow(unreachable_pub)]
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -30,9 +29,7 @@ use crate::basics::slot::Slot;
 use crate::basics::wire;
 
 pub(crate) use fixed_point::{FixedPoint, MAX_SITE_WEIGHT, OutOfRange};
-#[doc(hidden)]
 pub use keys::Keyring;
-#[doc(hidden)]
 pub use sharing::join as combine_shares;
 
 /// The most contributions in a sum: a block has to hold all their encrypted shares.
@@ -179,7 +176,6 @@ impl Keyring<'_> {
 /// Under rules 6, how many of the sampled sites must be in a sum, and how many shares recover a seed.
 ///
 /// This is the paper's bound for a server that colludes with clients, which a coordinator with data of its own always does.
-#[doc(hidden)]
 pub fn threshold(sampled: usize) -> usize {
     (2 * sampled / 3 + 1).max(FEWEST)
 }

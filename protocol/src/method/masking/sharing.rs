@@ -7,7 +7,7 @@ use super::Secret;
 
 /// The shares of a secret at the points 1 to `positions`. The threshold is one more than the number of
 /// `coefficients`.
-pub fn split(secret: &Secret, coefficients: &[Secret], positions: usize) -> Vec<Secret> {
+pub(super) fn split(secret: &Secret, coefficients: &[Secret], positions: usize) -> Vec<Secret> {
     let part = |position: u8| {
         // Horner's rule, the highest coefficient first.
         let polynomial = coefficients.iter().rev().chain([secret]);

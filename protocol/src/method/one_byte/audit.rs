@@ -23,7 +23,7 @@ pub struct Audit {
 impl Audit {
     /// Whether the recomputed values contradict what the member signed or, if it signed nothing for the
     /// step, what it sent. A member that was not listed claimed nothing.
-    pub fn contradicts(&self, log: &Log) -> bool {
+    pub(crate) fn contradicts(&self, log: &Log) -> bool {
         let reported = log.at(self.step).or(self.listed.as_deref());
         reported.is_some_and(|reported| !self.found.agrees(reported))
     }
@@ -31,7 +31,7 @@ impl Audit {
 
 impl Measurement {
     /// Whether another peer's bytes are consistent with the same losses.
-    pub fn agrees(&self, reported: &[u8]) -> bool {
+    pub(crate) fn agrees(&self, reported: &[u8]) -> bool {
         let both = || {
             self.bytes
                 .iter()

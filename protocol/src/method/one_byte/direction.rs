@@ -44,7 +44,7 @@ pub struct Direction {
 }
 
 /// The number of values generated from one random word.
-pub const PER_WORD: usize = u32::BITS as usize;
+pub(crate) const PER_WORD: usize = u32::BITS as usize;
 
 impl Direction {
     /// The direction of a member's sample in a step.

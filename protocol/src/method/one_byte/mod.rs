@@ -23,7 +23,6 @@
 
 mod audit;
 pub mod byte;
-#[allow(unreachable_pub)]
 mod direction;
 mod estimate;
 mod log;
@@ -69,10 +68,10 @@ pub struct OneByte {
 
 impl OneByte {
     /// Replicated arrays: the outer parameters.
-    pub const ARRAYS: usize = 1;
+    pub(crate) const ARRAYS: usize = 1;
     /// The limit on samples per step across all members. Each costs every peer a pass over the
     /// parameters.
-    pub const MAX_SAMPLES: u32 = 512;
+    pub(crate) const MAX_SAMPLES: u32 = 512;
     /// The limit on members in a step's list, which is a 64-bit mask.
     pub const MAX_LISTED: u16 = 64;
     const MAX_STEPS: u32 = 1024;
@@ -118,7 +117,6 @@ impl OneByte {
     }
 
     /// How many training steps take as long as measuring one step. A backward pass counts as two forward passes.
-    #[doc(hidden)]
     pub fn step_cost(&self) -> f64 {
         let passes = match self.estimator {
             Estimator::Spsa => 2.0 * f64::from(self.samples),
@@ -128,7 +126,7 @@ impl OneByte {
     }
 
     /// The most members that one step lists.
-    pub fn most_contributors(&self) -> u16 {
+    pub(crate) fn most_contributors(&self) -> u16 {
         let most = Self::MAX_SAMPLES / u32::from(self.samples.max(1));
         (most as u16).min(Self::MAX_LISTED)
     }

@@ -157,7 +157,7 @@ impl Backpressure {
 
 impl Collect {
     /// Handles the head that a peer reports.
-    pub fn head_reported(&mut self, now: Time, cx: &mut Context, peer: PeerKey, height: Height) {
+    pub(crate) fn head_reported(&mut self, now: Time, cx: &mut Context, peer: PeerKey, height: Height) {
         let budget = cx.charter.link_budget.filter(|_| cx.is_voter() && cx.connected.contains(&peer));
         let Some(budget) = budget else { return };
         if self.backpressure.observe(now, cx, &budget, peer, height) {
@@ -167,7 +167,7 @@ impl Collect {
     }
 
     /// Sets the earliest time of the next closing, after a block has become the head.
-    pub fn pace_after(&mut self, now: Time, cx: &mut Context, block: &Block) {
+    pub(crate) fn pace_after(&mut self, now: Time, cx: &mut Context, block: &Block) {
         if cx.charter.link_budget.is_none() {
             return;
         }
@@ -195,7 +195,7 @@ impl Collect {
     }
 
     /// Stops leaving time for a peer that has disconnected.
-    pub fn forget_link(&mut self, cx: &Context, peer: &PeerKey) {
+    pub(crate) fn forget_link(&mut self, cx: &Context, peer: &PeerKey) {
         self.backpressure.peers.remove(peer);
         self.slow_links.forget(peer);
         self.slots.held_until = self.backpressure.held_until(cx);

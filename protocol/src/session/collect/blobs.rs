@@ -26,22 +26,22 @@ pub(in crate::session) struct Blobs {
 }
 
 impl Blobs {
-    pub fn holds(&self, root: &Hash) -> bool {
+    pub(crate) fn holds(&self, root: &Hash) -> bool {
         self.held.contains(root)
     }
 
     /// Forgets that a blob is held, so that the store is asked for it again.
-    pub fn forget(&mut self, root: &Hash) {
+    pub(crate) fn forget(&mut self, root: &Hash) {
         self.held.remove(root);
     }
 
     /// When failed ones may be asked for again.
-    pub fn timeouts(&self) -> impl Iterator<Item = Time> {
+    pub(crate) fn timeouts(&self) -> impl Iterator<Item = Time> {
         self.fetching.values().flatten().copied()
     }
 
     /// Those `wanted` that failed and may be asked for again by now.
-    pub fn take_failed(&mut self, now: Time, wanted: impl Fn(&Hash) -> bool) -> Vec<Hash> {
+    pub(crate) fn take_failed(&mut self, now: Time, wanted: impl Fn(&Hash) -> bool) -> Vec<Hash> {
         let due = self
             .fetching
             .extract_if(.., |root, again| again.is_some_and(|again| again <= now) && wanted(root));
@@ -49,20 +49,20 @@ impl Blobs {
     }
 
     /// Forgets all blobs except those `needed` and awaited pages. Returns the fetches to cancel.
-    pub fn keep(&mut self, needed: &BTreeSet<Hash>, is_page: impl Fn(&Hash) -> bool) -> Vec<Hash> {
+    pub(crate) fn keep(&mut self, needed: &BTreeSet<Hash>, is_page: impl Fn(&Hash) -> bool) -> Vec<Hash> {
         self.held.retain(|root| needed.contains(root));
         let useless = self.fetching.extract_if(.., |root, _| !needed.contains(root) && !is_page(root));
         useless.map(|(root, _)| root).collect()
     }
 
     /// Gives up a fetch, so that other sources can be asked.
-    pub fn cancel(&mut self, cx: &mut Context, root: Hash) {
+    pub(crate) fn cancel(&mut self, cx: &mut Context, root: Hash) {
         self.fetching.remove(&root);
         cx.outputs.push_back(Output::Cancel(vec![root]));
     }
 
     /// Asks for a blob, once.
-    pub fn fetch(&mut self, cx: &mut Context, root: Hash, length: u64, sources: Vec<PeerKey>) {
+    pub(crate) fn fetch(&mut self, cx: &mut Context, root: Hash, length: u64, sources: Vec<PeerKey>) {
         if !self.is_at_hand(&root) {
             let keepers = keepers(cx);
             self.fetch_from(cx, root, length, sources, &keepers);
@@ -82,7 +82,7 @@ impl Blobs {
         }
     }
 
-    pub fn fetch_all(&mut self, now: Time, cx: &mut Context, missing: Vec<(Hash, u64, Vec<PeerKey>)>) {
+    pub(crate) fn fetch_all(&mut self, now: Time, cx: &mut Context, missing: Vec<(Hash, u64, Vec<PeerKey>)>) {
         missing.iter().for_each(|(root, ..)| self.forget_failed(now, root));
         let missing: Vec<_> = missing.into_iter().filter(|(root, ..)| !self.is_at_hand(root)).collect();
         if missing.is_empty() {
@@ -98,7 +98,7 @@ impl Blobs {
     }
 
     /// The blobs that a block counts and that are missing, with their best sources.
-    pub fn missing_blobs(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+    pub(crate) fn missing_blobs(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
         let closings = block.closings().chain(block.gathered());
         let counted = closings.flat_map(|closing| &closing.counted).map(|counted| {
             let author = cx.state.control.members.get(usize::from(counted.member));
@@ -116,7 +116,7 @@ impl Blobs {
     }
 
     /// The pieces of a block's result that are missing, with their sources.
-    pub fn missing_pieces(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+    pub(crate) fn missing_pieces(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
         let missing = needed_blobs(cx, block).into_iter().filter(|(root, _)| !self.holds(root));
         missing.map(|(root, length)| (root, length, cx.shuffled_voters(&root))).collect()
     }
@@ -132,7 +132,7 @@ impl Blobs {
     }
 
     /// Whether a blob is being fetched and no requested fetch has failed.
-    pub fn is_on_its_way(&self, root: &Hash) -> bool {
+    pub(crate) fn is_on_its_way(&self, root: &Hash) -> bool {
         self.fetching.contains_key(root) && self.fetching.values().all(Option::is_none)
     }
 
@@ -157,7 +157,7 @@ impl Blobs {
     }
 
     /// Records a failed fetch. A fetch that was already cancelled may fail too.
-    pub fn failed(&mut self, now: Time, root: &Hash) {
+    pub(crate) fn failed(&mut self, now: Time, root: &Hash) {
         if let Some(again) = self.fetching.get_mut(root) {
             *again = Some(now + FETCH_AGAIN);
         }

@@ -55,13 +55,13 @@ impl Coordinating {
         Time(u64::try_from(i128::from(at.0) - self.ahead.unwrap_or(0)).unwrap_or(0))
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "incoming updates", self.updates.len(), MAX_MEMBERS);
         report_size(to, "rejected updates", self.refused.len(), MAX_MEMBERS);
     }
 
     /// Handles a new head: advances the clock and stops waiting for the updates that it lists.
-    pub fn begin(&mut self, now: Time, cx: &mut Context) {
+    pub(crate) fn begin(&mut self, now: Time, cx: &mut Context) {
         let Some(known) = cx.state.control.coordination() else { return };
         self.ahead.get_or_insert(i128::from(known.time.0) - i128::from(now.0));
         let (charter, control) = (&cx.charter, &cx.state.control);
@@ -87,7 +87,7 @@ impl Coordinating {
     }
 
     /// Handles an announced update. Returns whether it is new.
-    pub fn update_received(
+    pub(crate) fn update_received(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -111,7 +111,7 @@ impl Coordinating {
     }
 
     /// A blob is in the store: it may be that of an update.
-    pub fn update_stored(&mut self, now: Time, cx: &Context, root: &Hash) {
+    pub(crate) fn update_stored(&mut self, now: Time, cx: &Context, root: &Hash) {
         let Some(known) = cx.state.control.coordination() else { return };
         let at = self.clock(now, known);
         for update in self.updates.values_mut().filter(|update| update.root == *root) {
@@ -121,7 +121,7 @@ impl Coordinating {
 
     /// Rejects an update that cannot be merged and stops waiting for it. Its author learns this from the
     /// chain.
-    pub fn refuse_update(&mut self, member: &PeerKey) {
+    pub(crate) fn refuse_update(&mut self, member: &PeerKey) {
         if let Some(update) = self.updates.remove(member) {
             if self.refused.len() >= MAX_MEMBERS {
                 self.refused.clear();
@@ -131,20 +131,20 @@ impl Coordinating {
     }
 
     /// Updates whose blobs are not here yet, with their authors.
-    pub fn missing_updates(&self) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+    pub(crate) fn missing_updates(&self) -> Vec<(Hash, u64, Vec<PeerKey>)> {
         let missing = self.updates.values().filter(|update| update.arrived.is_none());
         missing.map(|update| (update.root, update.length, vec![update.signed.by])).collect()
     }
 
     /// Blobs of updates that are still to be merged.
-    pub fn updates_under_way(&self, cx: &Context) -> impl Iterator<Item = Hash> {
+    pub(crate) fn updates_under_way(&self, cx: &Context) -> impl Iterator<Item = Hash> {
         let pending = cx.state.control.coordination().into_iter().flat_map(|known| known.schedule.pending());
         let pending = pending.filter_map(|update| blob_root(&update.payload));
         self.updates.values().map(|update| update.root).chain(pending)
     }
 
     /// Whether the schedule has new input.
-    pub fn has_arrivals(&self, now: Time, cx: &Context) -> bool {
+    pub(crate) fn has_arrivals(&self, now: Time, cx: &Context) -> bool {
         let Some(known) = cx.state.control.coordination() else { return false };
         let arrived = self.updates.values().any(|update| update.arrived.is_some());
         let rules = cx.charter.manifest.method.fedcompass().map(|method| method.rules());
@@ -154,14 +154,14 @@ impl Coordinating {
     }
 
     /// When the next group times out.
-    pub fn next_group_timeout(&self, cx: &Context) -> Option<Time> {
+    pub(crate) fn next_group_timeout(&self, cx: &Context) -> Option<Time> {
         let known = cx.state.control.coordination()?;
         let (_, latest) = known.schedule.due(f64::INFINITY)?;
         Some(self.moment(after(latest)))
     }
 
     /// What a coordinator's block says of updates, in their order.
-    pub fn arrivals(&self, now: Time, cx: &Context) -> Vec<Item> {
+    pub(crate) fn arrivals(&self, now: Time, cx: &Context) -> Vec<Item> {
         let Some(known) = cx.state.control.coordination() else { return Vec::new() };
         let arrived = self.updates.values();
         let mut arrived: Vec<(Span, &Update)> =

@@ -20,7 +20,7 @@ const K: u64 = 6;
 
 /// The deadline of one stream's slots.
 #[derive(Clone, Debug)]
-pub struct DeadlineEstimator {
+pub(crate) struct DeadlineEstimator {
     minimum: Span,
     maximum: Span,
     observed: VecDeque<Span>,
@@ -31,21 +31,21 @@ pub struct DeadlineEstimator {
 
 impl DeadlineEstimator {
     /// Observations kept.
-    pub const KEPT: usize = 64;
+    pub(crate) const KEPT: usize = 64;
 
     /// Observations at hand.
-    pub fn observed(&self) -> usize {
+    pub(crate) fn observed(&self) -> usize {
         self.observed.len()
     }
 
     /// An estimator within the manifest's bounds.
-    pub fn new(minimum: Span, maximum: Span) -> DeadlineEstimator {
+    pub(crate) fn new(minimum: Span, maximum: Span) -> DeadlineEstimator {
         let observed = VecDeque::new();
         DeadlineEstimator { minimum, maximum, observed, center: Span::ZERO, spread: Span::ZERO }
     }
 
     /// Records that a slot's last expected announcement arrived this long after the slot opened.
-    pub fn observe(&mut self, span: Span) {
+    pub(crate) fn observe(&mut self, span: Span) {
         if self.observed.len() == DeadlineEstimator::KEPT {
             self.observed.pop_front();
         }
@@ -57,7 +57,7 @@ impl DeadlineEstimator {
     }
 
     /// The deadline now. `own_slot_time` is how long this voter itself works on a slot, if known.
-    pub fn deadline(&self, own_slot_time: Option<Span>) -> Span {
+    pub(crate) fn deadline(&self, own_slot_time: Option<Span>) -> Span {
         let wanted = if self.observed.len() < ENOUGH {
             own_slot_time.map_or(self.maximum, |span| span.times(3))
         } else {
@@ -72,7 +72,7 @@ impl DeadlineEstimator {
     /// The minimum time that the selected members get before a slot may close without their
     /// announcements. This is the deadline if it was estimated; a deadline that is only the manifest's
     /// bound is no reason to block other voters.
-    pub fn earliest(&self, own_slot_time: Option<Span>) -> Span {
+    pub(crate) fn earliest(&self, own_slot_time: Option<Span>) -> Span {
         match self.observed.len() < ENOUGH && own_slot_time.is_none() {
             true => self.minimum,
             false => self.deadline(own_slot_time),

@@ -9,7 +9,7 @@ use crate::session::context::Context;
 impl Collect {
     /// The peers that are offered this peer's contribution, best first. Other peers than voters and sampled members are
     /// offered it only if no voter is in reach: nothing is known about their links, and a push that hangs delays the slot.
-    pub fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
+    pub(crate) fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
         let mut circle = self.circle_after(cx, &cx.me);
         if (cx.charter.manifest.forwarding || cx.charter.manifest.fast_voters) && !circle.is_empty() {
             // The voters' keys are not evenly spaced, so they take turns, and a faulty one cannot keep holding up one member.

@@ -4,7 +4,7 @@
 mod backpressure;
 pub(super) mod blobs;
 pub(super) mod coordinating;
-pub mod deadlines;
+pub(crate) mod deadlines;
 mod empty_updates;
 mod findings;
 pub mod grace;
@@ -53,7 +53,7 @@ pub(super) struct Collect {
 }
 
 impl Collect {
-    pub fn new(cx: &Context) -> Collect {
+    pub(super) fn new(cx: &Context) -> Collect {
         Collect {
             slots: Slots::new(&cx.charter),
             blobs: Blobs::default(),
@@ -71,7 +71,7 @@ impl Collect {
     }
 
     /// Handles a new head. Returns the early announcements whose slot is now open.
-    pub fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
+    pub(crate) fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
         let early = self.slots.refresh(now, cx.ground());
         self.slots.set_voting(cx.ground(), cx.is_voter());
         self.blobs.slow = self.slots.slow_sources();
@@ -83,7 +83,7 @@ impl Collect {
 
     /// Judges an announcement and fetches its blob. Returns whether it is new, or the proof that its author
     /// signed two contributions to one slot.
-    pub fn receive_announcement(
+    pub(crate) fn receive_announcement(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -115,7 +115,7 @@ impl Collect {
     }
 
     /// A blob is in the store.
-    pub fn blob_stored(&mut self, now: Time, cx: &Context, root: Hash) {
+    pub(crate) fn blob_stored(&mut self, now: Time, cx: &Context, root: Hash) {
         self.blobs.fetching.remove(&root);
         self.hold(cx, root);
         self.slots.blob_stored(now, &root);
@@ -123,7 +123,7 @@ impl Collect {
     }
 
     /// A blob that was here cannot be read any more.
-    pub fn blob_lost(&mut self, now: Time, cx: &mut Context, root: Hash, reason: &str) {
+    pub(crate) fn blob_lost(&mut self, now: Time, cx: &mut Context, root: Hash, reason: &str) {
         cx.warn(format!("blob {} could not be read ({reason}); fetching it again", root.short()));
         self.blobs.held.remove(&root);
         self.slots.blob_lost(&root);
@@ -131,13 +131,13 @@ impl Collect {
     }
 
     /// Writes a blob that was made here.
-    pub fn store(&mut self, cx: &mut Context, root: Hash, bytes: Vec<u8>) {
+    pub(super) fn store(&mut self, cx: &mut Context, root: Hash, bytes: Vec<u8>) {
         cx.persist(Record::Blob { root, bytes });
         self.hold(cx, root);
     }
 
     /// Deletes the contributions that a block's result stands for, unless the history is kept or they are `needed`.
-    pub fn forget_averaged(&mut self, cx: &mut Context, block: &Block, needed: &BTreeSet<Hash>) {
+    pub(crate) fn forget_averaged(&mut self, cx: &mut Context, block: &Block, needed: &BTreeSet<Hash>) {
         if block.result().is_empty() || cx.options.keep_history {
             return;
         }
@@ -162,7 +162,7 @@ impl Collect {
     }
 
     /// Blobs that are announced and not in the state yet.
-    pub fn roots_under_way(&self, cx: &Context) -> BTreeSet<Hash> {
+    pub(crate) fn roots_under_way(&self, cx: &Context) -> BTreeSet<Hash> {
         let mut roots = self.slots.roots();
         roots.extend(self.coordinating.updates_under_way(cx));
         let gathered = cx.state.control.gathered().into_iter().flat_map(|closing| &closing.counted);
@@ -171,7 +171,7 @@ impl Collect {
     }
 
     /// Announced blobs whose fetch failed are tried again.
-    pub fn fetch_missing(&mut self, now: Time, cx: &mut Context) {
+    pub(super) fn fetch_missing(&mut self, now: Time, cx: &mut Context) {
         let missing = self.slots.missing().into_iter().filter(|(root, ..)| self.blobs.is_due(now, root));
         // Where voters forward updates, most failures are those of busy mirrors, and other voters hold the blob by now.
         let forwarders = |root| if cx.voters_forward() { cx.shuffled_voters(&root) } else { Vec::new() };
@@ -181,7 +181,7 @@ impl Collect {
         self.blobs.fetch_all(now, cx, missing);
     }
 
-    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+    pub(super) fn holdings(&self, cx: &Context, to: Tell<'_>) {
         report_size(to, "blobs held", self.blobs.held.len(), cx.held_at_most());
         report_size(to, "requested blobs", self.blobs.fetching.len(), cx.fetched_at_most());
         self.slots.holdings(&cx.charter, to);

@@ -45,7 +45,6 @@ impl Priorities {
 
     /// Whether a peer's downloads come after all others. One over a slow downlink would hold up the later slots and leave this
     /// peer's uplink idle.
-    #[doc(hidden)]
     pub fn is_last(&self, peer: &PeerKey) -> bool {
         self.last.contains(peer)
     }
@@ -59,7 +58,7 @@ impl Priorities {
 
 impl Collect {
     /// The priorities of the last counted contributions, the announced ones, and this peer's `own`.
-    pub fn priorities(&self, cx: &Context, own: impl Iterator<Item = (Slot, Hash)>) -> Priorities {
+    pub(crate) fn priorities(&self, cx: &Context, own: impl Iterator<Item = (Slot, Hash)>) -> Priorities {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |(slot, root): (Slot, Hash)| (root, schedule.due(slot.stream, slot.ordinal));
         let open = self.slots.blobs().chain(own);
@@ -69,7 +68,7 @@ impl Collect {
     }
 
     /// Remembers the contributions, or the result, of the last block that closed a slot.
-    pub fn keep_counted(&mut self, block: &Block) {
+    pub(crate) fn keep_counted(&mut self, block: &Block) {
         if block.closings().next().is_some() {
             let counted = block.closings().flat_map(|closing| {
                 let blobs = closing.counted.iter().filter_map(|counted| Some(counted.payload.blob()?.0));

@@ -20,16 +20,16 @@ pub(in crate::session) struct Metrics {
 }
 
 impl Metrics {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
     }
 
     /// Enables sharing, if sites have their own rows.
-    pub fn share_metrics(&mut self, cx: &Context) {
+    pub(crate) fn share_metrics(&mut self, cx: &Context) {
         self.tells = cx.charter.manifest.data.is_private() && cx.charter.counts_rounds();
     }
 
-    pub fn report_held_out(&self, cx: &mut Context, loss: f64, accuracy: Option<f64>) {
+    pub(crate) fn report_held_out(&self, cx: &mut Context, loss: f64, accuracy: Option<f64>) {
         if !self.tells || !cx.is_member() {
             return;
         }
@@ -42,7 +42,7 @@ impl Metrics {
         cx.send(members, Message::HeldOut(word));
     }
 
-    pub fn received(&mut self, cx: &mut Context, word: &Signed<HeldOut>) {
+    pub(crate) fn received(&mut self, cx: &mut Context, word: &Signed<HeldOut>) {
         let HeldOut { height, loss, accuracy } = word.content;
         let (loss, accuracy) = (f64::from_bits(loss), accuracy.map(f64::from_bits));
         let possible = loss.is_finite() && accuracy.is_none_or(|share| (0.0..=1.0).contains(&share));
@@ -56,7 +56,7 @@ impl Metrics {
     }
 
     /// Whether all reachable members have reported metrics for the current model, if metrics are shared.
-    pub fn has_heard_metrics(&self, cx: &Context) -> bool {
+    pub(crate) fn has_heard_metrics(&self, cx: &Context) -> bool {
         let told = |key: &PeerKey| self.heard.get(key).is_some_and(|height| *height >= cx.height());
         let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());
         !self.tells || members.into_iter().all(told)

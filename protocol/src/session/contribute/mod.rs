@@ -40,7 +40,7 @@ pub(super) struct Contribute {
 }
 
 impl Contribute {
-    pub fn new(cx: &Context) -> Contribute {
+    pub(super) fn new(cx: &Context) -> Contribute {
         let training = Training::new(cx.charter.clone(), cx.me, &cx.state);
         Contribute {
             training,
@@ -55,7 +55,7 @@ impl Contribute {
 
     /// Handles an applied block; `counted` says which of its closings counted this peer. A checkpoint
     /// follows periodically.
-    pub fn applied(&mut self, now: Time, cx: &Context, block: &Block, counted: &[bool]) {
+    pub(super) fn applied(&mut self, now: Time, cx: &Context, block: &Block, counted: &[bool]) {
         self.training.apply(&cx.state, block.closings().zip(counted.iter().copied()));
         let every = cx.options.checkpoint_every.max(1);
         for (closing, counted) in block.closings().zip(counted) {
@@ -68,7 +68,7 @@ impl Contribute {
     }
 
     /// Advances the clock of timed rounds. Returns the slots that this peer now skips.
-    pub fn keep_time(&mut self, now: Time, cx: &Context) -> Vec<Slot> {
+    pub(crate) fn keep_time(&mut self, now: Time, cx: &Context) -> Vec<Slot> {
         self.training.keep_time(now, &cx.state, self.orders.activity())
     }
 
@@ -86,7 +86,7 @@ impl Contribute {
 
     /// Saves a checkpoint if this peer was selected before the last block and no longer is. Its pending
     /// work is counted at its next turn, which may be many slots away.
-    pub fn save_before_rest(&mut self, now: Time, cx: &Context) {
+    pub(crate) fn save_before_rest(&mut self, now: Time, cx: &Context) {
         if !self.training.is_drawn()
             && cx.writes.checkpoints.is_due(now)
             && cx.charter.manifest.method.trains_on()
@@ -96,7 +96,7 @@ impl Contribute {
     }
 
     /// The state jumped `from` a height, by a snapshot or a rollback: uncounted local work is dropped.
-    pub fn jumped(&mut self, cx: &Context, from: Height) {
+    pub(crate) fn jumped(&mut self, cx: &Context, from: Height) {
         if cx.state.control.rollback_after(from).is_some() {
             self.training.rolled_back();
         }
@@ -105,7 +105,7 @@ impl Contribute {
     }
 
     /// Passes the open slots for which this peer is selected to the training schedule.
-    pub fn set_draws(&mut self, cx: &mut Context, readiness: Readiness) {
+    pub(super) fn set_draws(&mut self, cx: &mut Context, readiness: Readiness) {
         let is_open = cx.charter.has_open_slots(&cx.state.control);
         let mut draws = if is_open { cx.ground().draws() } else { Vec::new() };
         for (ordinal, drawn) in &mut draws {
@@ -116,7 +116,7 @@ impl Contribute {
         self.training.set_draws(&draws);
     }
 
-    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+    pub(super) fn holdings(&self, cx: &Context, to: Tell<'_>) {
         self.outgoing.holdings(cx.slots_at_most(), to);
         self.metrics.holdings(to);
         self.training.holdings(to);

@@ -89,7 +89,7 @@ pub(in crate::session) struct Orders {
 }
 
 impl Orders {
-    pub fn is_working(&self) -> bool {
+    pub(crate) fn is_working(&self) -> bool {
         self.order.is_some()
     }
 
@@ -102,7 +102,7 @@ impl Orders {
     }
 
     /// Leaves this much time out of the running command's duration.
-    pub fn discount(&mut self, now: Time, span: Span) {
+    pub(crate) fn discount(&mut self, now: Time, span: Span) {
         self.order.iter_mut().for_each(|(_, since)| *since = now.min(*since + span));
     }
 
@@ -110,11 +110,11 @@ impl Orders {
         self.saving.is_some()
     }
 
-    pub fn request_save(&mut self) {
+    pub(crate) fn request_save(&mut self) {
         (self.save, self.saved) = (true, false);
     }
 
-    pub fn request_evaluation(&mut self) {
+    pub(crate) fn request_evaluation(&mut self) {
         (self.evaluate, self.evaluated) = (true, false);
     }
 
@@ -151,7 +151,7 @@ impl Orders {
     }
 
     /// Sites with their own rows periodically evaluate the model on their validation sets.
-    pub fn judge_now_and_then(&mut self, cx: &Context, block: &Block) {
+    pub(crate) fn judge_now_and_then(&mut self, cx: &Context, block: &Block) {
         let due =
             |rounds: u64| rounds.is_multiple_of(JUDGED_AFTER) && (rounds / JUDGED_AFTER).is_power_of_two();
         let closed = block.closings().filter(|closing| closing.slot.stream == 0);
@@ -167,7 +167,7 @@ impl Orders {
 impl Contribute {
     /// Sends the engine its next command if it is idle. Returns whether a batch of steps has ended and
     /// must be signed.
-    pub fn drive_engine(
+    pub(crate) fn drive_engine(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -299,7 +299,7 @@ impl Contribute {
     }
 
     /// Handles the engine's result.
-    pub fn work_done(
+    pub(crate) fn work_done(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -365,7 +365,7 @@ impl Contribute {
     }
 
     /// Handles the result of the remainder of an encoding for this `slot`, or else of a checkpoint.
-    pub fn remainder_done(
+    pub(crate) fn remainder_done(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -436,7 +436,7 @@ impl Contribute {
         }
     }
 
-    pub fn take_up_checkpoint(
+    pub(crate) fn take_up_checkpoint(
         &mut self,
         cx: &mut Context,
         checkpoint: Option<Checkpoint>,

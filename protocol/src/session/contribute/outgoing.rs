@@ -128,7 +128,7 @@ pub(in crate::session) struct Outgoing {
 
 impl Outgoing {
     /// A slot closed: what is not announced yet comes too late.
-    pub fn closed(&mut self, now: Time, charter: &Charter, slot: Slot, is_counted: bool) {
+    pub(crate) fn closed(&mut self, now: Time, charter: &Charter, slot: Slot, is_counted: bool) {
         if let Some(push) = self.broadcasts.end(|push| push.slot == slot) {
             self.note(push.lasts(now));
             self.is_slow = !is_counted;
@@ -145,20 +145,20 @@ impl Outgoing {
     }
 
     /// The state jumped: slots below `closed` are over.
-    pub fn jumped(&mut self, closed: &[u32]) {
+    pub(crate) fn jumped(&mut self, closed: &[u32]) {
         self.keep(|own| {
             closed.get(usize::from(own.slot().stream)).is_some_and(|next| own.slot().ordinal >= *next)
         });
     }
 
     /// Drops all contributions that are not signed yet.
-    pub fn drop_unsigned(&mut self) {
+    pub(crate) fn drop_unsigned(&mut self) {
         self.keep(Own::is_announced);
     }
 
     /// Drops contributions that use samples no longer leased: they would not be counted, and signing one
     /// would block the slot for any other. Returns their slots.
-    pub fn drop_lost(&mut self, leased: &Positions) -> Vec<Slot> {
+    pub(crate) fn drop_lost(&mut self, leased: &Positions) -> Vec<Slot> {
         let holds = |own: &Own| own.is_announced() || own.announcement.work.samples.are_in(leased);
         let lost = self.own.iter().filter(|own| !holds(own)).map(Own::slot).collect();
         self.keep(holds);
@@ -171,7 +171,7 @@ impl Outgoing {
     }
 
     /// Blobs whose pushes are of no use any more.
-    pub fn take_dropped(&mut self) -> Vec<Hash> {
+    pub(crate) fn take_dropped(&mut self) -> Vec<Hash> {
         let mut dropped = std::mem::take(&mut self.dropped);
         dropped.retain(|root| self.own.iter().all(|own| own.is_announced() || own.root() != Some(*root)));
         dropped
@@ -183,7 +183,7 @@ impl Outgoing {
 
     /// The typical duration of a push, ignoring a single stalled one. For the first pushes, their
     /// duration so far.
-    pub fn push_time(&self, now: Time) -> Span {
+    pub(crate) fn push_time(&self, now: Time) -> Span {
         match self.took {
             [Span::ZERO, last] => {
                 let running = self.own.iter().filter(|own| matches!(own.stage, Stage::Pushing));
@@ -197,20 +197,20 @@ impl Outgoing {
     }
 
     /// When a waiting push starts regardless of earlier slots.
-    pub fn next_push(&self) -> Option<Time> {
+    pub(crate) fn next_push(&self) -> Option<Time> {
         self.own
             .iter()
             .filter_map(|own| if let Stage::Encoded { until } = own.stage { Some(until) } else { None })
             .min()
     }
 
-    pub fn next_resend(&self) -> Option<Time> {
+    pub(crate) fn next_resend(&self) -> Option<Time> {
         let again = |own: &Own| if let Stage::Announced(it) = &own.stage { Some(it.again) } else { None };
         self.own.iter().filter_map(again).min()
     }
 
     /// Open slots for which a contribution was signed.
-    pub fn signed(&self) -> impl Iterator<Item = Slot> {
+    pub(crate) fn signed(&self) -> impl Iterator<Item = Slot> {
         self.own.iter().filter(|own| own.is_announced()).map(Own::slot)
     }
 
@@ -224,12 +224,12 @@ impl Outgoing {
     }
 
     /// Resends at once, because a voter connected that may have missed the announcements.
-    pub fn resend_now(&mut self) {
+    pub(crate) fn resend_now(&mut self) {
         self.announced_mut().for_each(|announced| announced.again = Time::default());
     }
 
     /// Signs the open announcements again, in another scope.
-    pub fn renew(&mut self, now: Time, signer: &Signer, scope: Scope) -> Vec<Signed<Announcement>> {
+    pub(crate) fn renew(&mut self, now: Time, signer: &Signer, scope: Scope) -> Vec<Signed<Announcement>> {
         let renew = |Announced { ready, again, .. }: &mut Announced| {
             (ready.signed, *again) =
                 (signer.seal(Domain::Announcement, scope, ready.signed.content.clone()), now);
@@ -238,19 +238,19 @@ impl Outgoing {
         self.announced_mut().map(renew).collect()
     }
 
-    pub fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
         self.own.iter().filter_map(|own| Some((own.slot(), own.root()?)))
     }
 
     /// Reports the sizes and bounds of its collections, given the number of open slots.
-    pub fn holdings(&self, slots: usize, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, slots: usize, to: Tell<'_>) {
         let signed = self.signed().count();
         report_size(to, "own contributions", signed, slots);
         report_size(to, "contributions being pushed", self.own.len() - signed, slots);
     }
 
     /// Pushes the contributions that no longer wait for an earlier slot.
-    pub fn push_encoded(&mut self, now: Time, cx: &mut Context, collect: &Collect) {
+    pub(crate) fn push_encoded(&mut self, now: Time, cx: &mut Context, collect: &Collect) {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |slot: Slot| schedule.due(slot.stream, slot.ordinal);
         let overlapping = cx.charter.manifest.overlapping_slots();
@@ -270,7 +270,7 @@ impl Outgoing {
 
     /// Signs a contribution once mirrors hold its blob or none could be reached, unless signing has
     /// become impossible.
-    pub fn pushed(
+    pub(crate) fn pushed(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -290,7 +290,7 @@ impl Outgoing {
     }
 
     /// Sends an own announcement now and until its slot closes.
-    pub fn announce(&mut self, now: Time, cx: &mut Context, ready: Ready) {
+    pub(crate) fn announce(&mut self, now: Time, cx: &mut Context, ready: Ready) {
         send_announcement(cx, &ready);
         let delay = Span(self.waited.0 / 2).clamp(RESEND_MINIMUM, RESEND_MAXIMUM);
         let announcement = ready.signed.content.clone();
@@ -300,7 +300,7 @@ impl Outgoing {
     }
 
     /// Repeats announcements whose time has come.
-    pub fn resend(&mut self, now: Time, cx: &mut Context) {
+    pub(crate) fn resend(&mut self, now: Time, cx: &mut Context) {
         if cx.is_complete() {
             return;
         }
@@ -312,7 +312,7 @@ impl Outgoing {
     }
 
     /// An update that the coordinator's schedule names is not announced any more.
-    pub fn forget_delivered(&mut self, cx: &Context) {
+    pub(crate) fn forget_delivered(&mut self, cx: &Context) {
         if let Some(known) = cx.state.control.coordination() {
             self.jumped(&[known.schedule.client(&cx.me).map_or(0, |client| client.next_update)]);
         }
@@ -321,7 +321,7 @@ impl Outgoing {
 
 impl Contribute {
     /// Makes an encoded update durable and queues its push. With FedCompass it is announced at once.
-    pub fn encoded(
+    pub(crate) fn encoded(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -387,7 +387,7 @@ impl Contribute {
     }
 
     /// A contribution signed before the restart is sent again; no other is signed for its slot.
-    pub fn take_up_announcement(
+    pub(crate) fn take_up_announcement(
         &mut self,
         cx: &Context,
         slots: &Slots,

@@ -14,7 +14,6 @@ pub struct ReleaseRule {
 
 /// Why a [`ReleaseRule`] holds back a peer's updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Hold {
     /// This peer is the only member.
     Alone,

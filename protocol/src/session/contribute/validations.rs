@@ -30,13 +30,13 @@ pub(super) fn samples(cx: &Context) -> u64 {
 
 impl Validations {
     /// Tables with a schema and sessions of sites have validations of their own.
-    pub fn enable(&mut self, cx: &Context) {
+    pub(crate) fn enable(&mut self, cx: &Context) {
         let has_own = cx.charter.features.validation || cx.charter.counts_rounds();
         self.free_at = (!has_own).then_some(cx.head_at);
     }
 
     /// Handles a block that this peer has applied in time.
-    pub fn applied(&mut self, now: Time, cx: &Context, block: &Block) {
+    pub(crate) fn applied(&mut self, now: Time, cx: &Context, block: &Block) {
         let steps = STEPS_PER_BATCH * samples(cx) / u64::from(cx.charter.manifest.training.batch);
         // All peers must arrive at the same rounds, so the steps of a timed round follow from the certified speeds.
         let (charter, control) = (&cx.charter, &cx.state.control);

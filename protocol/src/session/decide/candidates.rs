@@ -55,35 +55,35 @@ pub(in crate::session) struct Candidates {
 
 impl Candidates {
     /// Abandons all work in progress, because it rests on a wrong state.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.running = None;
         self.ready.clear();
         self.checking.clear();
     }
 
     /// What a job was for, unless another took its place.
-    pub fn finished(&mut self, id: u64) -> Option<Purpose> {
+    pub(crate) fn finished(&mut self, id: u64) -> Option<Purpose> {
         self.running.take_if(|(running, _)| *running == id).map(|(_, purpose)| purpose)
     }
 
     /// The state after a block that was proposed or checked here.
-    pub fn take(&mut self, block: &Hash) -> Option<State> {
+    pub(crate) fn take(&mut self, block: &Hash) -> Option<State> {
         self.ready.remove(block)
     }
 
-    pub fn is_applying(&self) -> bool {
+    pub(crate) fn is_applying(&self) -> bool {
         matches!(self.running, Some((_, Purpose::Apply { .. })))
     }
 
     /// Queues a proposal for validation. Returns the one that is evicted for it, if any.
-    pub fn wait(&mut self, proposed: Proposed) -> Option<Proposed> {
+    pub(crate) fn wait(&mut self, proposed: Proposed) -> Option<Proposed> {
         let gone = self.is_full().then(|| self.checking.pop_front()).flatten();
         self.checking.push_back(proposed);
         gone
     }
 
     /// Requeues the oldest proposal, or returns it if there is no room.
-    pub fn wait_again(&mut self, proposed: Proposed) -> Option<Proposed> {
+    pub(crate) fn wait_again(&mut self, proposed: Proposed) -> Option<Proposed> {
         if self.is_full() {
             return Some(proposed);
         }
@@ -95,20 +95,20 @@ impl Candidates {
         self.checking.len() >= MAX_CHECKING
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "candidate states", self.ready.len(), MAX_READY);
         report_size(to, "proposals being validated", self.checking.len(), MAX_CHECKING);
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    pub fn is_proposing(&self) -> bool {
+    pub(crate) fn is_proposing(&self) -> bool {
         matches!(self.running, Some((_, Purpose::Propose { .. })))
     }
 
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -131,7 +131,7 @@ impl Candidates {
         cx.outputs.push_back(Output::Evaluate(job));
     }
 
-    pub fn keep(&mut self, hash: Hash, state: State) {
+    pub(crate) fn keep(&mut self, hash: Hash, state: State) {
         if self.ready.len() >= MAX_READY {
             self.ready.pop_first();
         }

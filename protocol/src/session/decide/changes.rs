@@ -24,12 +24,12 @@ pub(in crate::session) struct Changes {
 }
 
 impl Changes {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "own changes", self.wanted.len(), MAX_PENDING);
     }
 
     /// Makes changes at the user's command.
-    pub fn request(&mut self, cx: &mut Context, changes: Vec<Change>) {
+    pub(crate) fn request(&mut self, cx: &mut Context, changes: Vec<Change>) {
         let is_replaced = |old: &Change| changes.iter().any(|new| new != old && new.has_setting_of(*old));
         let had_others = self.wanted.iter().any(is_replaced);
         for change in changes {
@@ -49,7 +49,12 @@ impl Changes {
     }
 
     /// Takes changes that belong together. An empty list withdraws the sender's earlier ones.
-    pub fn group_received(&mut self, cx: &Context, from: PeerKey, requests: Vec<Signed<ChangeRequest>>) {
+    pub(crate) fn group_received(
+        &mut self,
+        cx: &Context,
+        from: PeerKey,
+        requests: Vec<Signed<ChangeRequest>>,
+    ) {
         if requests.is_empty() {
             self.next.retain(|request| request.by != from);
         // Another sender could have left some of them out.
@@ -58,14 +63,14 @@ impl Changes {
         }
     }
 
-    pub fn received(&mut self, cx: &Context, requests: Vec<Signed<ChangeRequest>>) {
+    pub(crate) fn received(&mut self, cx: &Context, requests: Vec<Signed<ChangeRequest>>) {
         if cx.is_voter() && check_requests(&cx.charter, &cx.state.control, &requests).is_ok() {
             self.next = requests;
         }
     }
 
     /// Handles a new head.
-    pub fn advance(&mut self, cx: &mut Context) {
+    pub(crate) fn advance(&mut self, cx: &mut Context) {
         let next = std::mem::take(&mut self.next);
         self.received(cx, next);
         let (control, (number, height)) = (&cx.state.control, self.asked_at);
@@ -76,19 +81,19 @@ impl Changes {
     }
 
     /// The rollback among the next changes.
-    pub fn rollback(&self) -> Option<Rollback> {
+    pub(crate) fn rollback(&self) -> Option<Rollback> {
         self.next.iter().find_map(|request| request.content.change.rollback())
     }
 
     /// Downloads the parameters of that rollback.
-    pub fn fetch_rollback(&self, now: Time, cx: &mut Context, blobs: &mut Blobs) {
+    pub(crate) fn fetch_rollback(&self, now: Time, cx: &mut Context, blobs: &mut Blobs) {
         if let Some(Rollback { root, length, .. }) = self.rollback() {
             blobs.fetch_all(now, cx, vec![(root, length, vec![self.next[0].by])]);
         }
     }
 
     /// The next changes, unless they wait for a download.
-    pub fn ready(&self, blobs: &Blobs) -> Vec<Item> {
+    pub(crate) fn ready(&self, blobs: &Blobs) -> Vec<Item> {
         let is_ready = self.rollback().is_none_or(|rollback| blobs.holds(&rollback.root));
         self.next.iter().filter(|_| is_ready).cloned().map(Item::Change).collect()
     }

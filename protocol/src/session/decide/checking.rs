@@ -16,7 +16,7 @@ use crate::session::machines::batch::Batch;
 
 impl Decide {
     /// Handles a proposal: rejects it at once if possible, and otherwise waits for blobs or deadlines.
-    pub fn proposal_to_check(&mut self, now: Time, cx: &mut Context, slots: &Slots, block: Block) {
+    pub(crate) fn proposal_to_check(&mut self, now: Time, cx: &mut Context, slots: &Slots, block: Block) {
         match cx.plan(&block) {
             // A proposal with a different reset from the one this voter adopted is invalid.
             Ok(_) if block.reset() != cx.adopted_reset() => {
@@ -37,7 +37,7 @@ impl Decide {
     }
 
     /// Validates the waiting proposals whose blobs have arrived.
-    pub fn check_proposals(
+    pub(crate) fn check_proposals(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -82,7 +82,7 @@ impl Decide {
     }
 
     /// Handles the computed state of a proposal, which decides this voter's vote.
-    pub fn proposal_checked(
+    pub(crate) fn proposal_checked(
         &mut self,
         now: Time,
         cx: &mut Context,

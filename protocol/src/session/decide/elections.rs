@@ -26,13 +26,13 @@ pub(in crate::session) struct Elections {
 }
 
 impl Elections {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "presences", self.heard.len(), MAX_SEATS);
         report_size(to, "early presences", self.early.len(), MAX_SEATS);
     }
 
     /// Announces this voter's presence at the start of a height.
-    pub fn begin_presence(&mut self, cx: &mut Context, readiness: Readiness) {
+    pub(crate) fn begin_presence(&mut self, cx: &mut Context, readiness: Readiness) {
         if !cx.is_elected() || self.block == cx.head {
             return;
         }
@@ -48,7 +48,7 @@ impl Elections {
     }
 
     /// Sends this voter's presence to other voters, if it can vote.
-    pub fn announce_presence(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
+    pub(crate) fn announce_presence(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
         let own = self.own.clone().filter(|_| self.block == cx.head);
         if let Some(own) = own.filter(|_| readiness.can_vote(cx)) {
             cx.send(to, Message::Presence(own));
@@ -56,7 +56,7 @@ impl Elections {
     }
 
     /// Handles a voter's presence message.
-    pub fn presence_received(&mut self, cx: &Context, from: PeerKey, presence: Signed<Presence>) {
+    pub(crate) fn presence_received(&mut self, cx: &Context, from: PeerKey, presence: Signed<Presence>) {
         let Presence { height, block } = presence.content;
         if !cx.is_elected() || from != presence.by || !cx.state.control.seats.contains(&from) {
             return;
@@ -81,7 +81,7 @@ impl Elections {
     }
 
     /// The roll call for this proposer's block.
-    pub fn roll(&self, cx: &Context) -> Option<Item> {
+    pub(crate) fn roll(&self, cx: &Context) -> Option<Item> {
         let seats = &cx.state.control.seats;
         if !cx.is_elected() || seats.len() < 2 || self.block != cx.head {
             return None;

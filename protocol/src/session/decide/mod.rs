@@ -39,7 +39,7 @@ pub(super) struct Decide {
 }
 
 impl Decide {
-    pub fn new(cx: &Context) -> Decide {
+    pub(super) fn new(cx: &Context) -> Decide {
         Decide {
             voting: Voting::new(&cx.charter, &cx.signer),
             observer: None,
@@ -52,23 +52,23 @@ impl Decide {
     }
 
     /// Handles a new head.
-    pub fn leave_height(&mut self, cx: &Context) {
+    pub(crate) fn leave_height(&mut self, cx: &Context) {
         self.candidates.give_up();
         self.resets.said.retain(|vote| vote.height > cx.height());
     }
 
     /// Discards everything that this voter was about to sign.
-    pub fn start_over(&mut self, cx: &Context) {
+    pub(crate) fn start_over(&mut self, cx: &Context) {
         self.voting = Voting::new(&cx.charter, &cx.signer);
     }
 
     /// This peer's precommits at the running height, of this generation and of earlier ones.
-    pub fn own_precommits(&self) -> Vec<&Vote> {
+    pub(crate) fn own_precommits(&self) -> Vec<&Vote> {
         let said = self.voting.consensus.own_precommit().map(|vote| &vote.content);
         said.into_iter().chain(&self.resets.said).collect()
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(super) fn holdings(&self, to: Tell<'_>) {
         self.pending.holdings(to);
         self.voting.consensus.holdings(to);
         if let Some(observer) = &self.observer {

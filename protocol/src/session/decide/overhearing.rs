@@ -11,7 +11,7 @@ use crate::session::readiness::Readiness;
 
 impl Decide {
     /// Passes another voter's statement to an observer, which verifies it and sends nothing.
-    pub fn overhear(&mut self, now: Time, cx: &Context, readiness: Readiness, statement: Message) {
+    pub(crate) fn overhear(&mut self, now: Time, cx: &Context, readiness: Readiness, statement: Message) {
         if !cx.is_voter() || !readiness.knows_itself() || cx.is_complete() {
             return;
         }
@@ -31,7 +31,7 @@ impl Decide {
     }
 
     /// Moves the observed statements into this voter's own consensus instance.
-    pub fn take_in_overheard(&mut self, now: Time, cx: &Context, readiness: Readiness) {
+    pub(crate) fn take_in_overheard(&mut self, now: Time, cx: &Context, readiness: Readiness) {
         if !readiness.can_vote(cx) {
             return;
         }
@@ -42,7 +42,7 @@ impl Decide {
     }
 
     /// Moves the statements that this voter received into an observer.
-    pub fn turn_to_overhearing(&mut self, cx: &Context, readiness: Readiness) {
+    pub(crate) fn turn_to_overhearing(&mut self, cx: &Context, readiness: Readiness) {
         // An observer says nothing, so no time runs for it.
         let since = cx.head_at;
         for statement in others_said(cx, &self.voting.consensus) {
@@ -51,7 +51,7 @@ impl Decide {
     }
 
     /// A seat's latest statements at the height after the head, as far as this peer received them.
-    pub fn statements_of(&self, cx: &Context, key: &PeerKey) -> Vec<Message> {
+    pub(crate) fn statements_of(&self, cx: &Context, key: &PeerKey) -> Vec<Message> {
         let running = [Some(&self.voting.consensus), self.observer.as_ref()].into_iter().flatten();
         let running = running.filter(|consensus| consensus.height() == cx.height() + 1);
         running.flat_map(|consensus| consensus.statements_of(key)).collect()

@@ -26,7 +26,7 @@ pub(in crate::session) struct Pending {
 }
 
 impl Pending {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "joins", self.joins.len(), MAX_PENDING);
         report_size(to, "farewells", self.leaves.len(), MAX_PENDING);
         report_size(to, "candidacies", self.stands.len(), MAX_PENDING);
@@ -37,11 +37,11 @@ impl Pending {
     }
 
     /// Removes a key's pending candidacy to make room for a newer one.
-    pub fn withdraw_stand(&mut self, key: &PeerKey) {
+    pub(crate) fn withdraw_stand(&mut self, key: &PeerKey) {
         self.stands.remove(key);
     }
 
-    pub fn join_received(&mut self, cx: &Context, join: Signed<Join>) {
+    pub(crate) fn join_received(&mut self, cx: &Context, join: Signed<Join>) {
         if !cx.is_voter() || self.joins.len() >= MAX_PENDING || self.joins.contains_key(&join.by) {
             return;
         }
@@ -51,7 +51,7 @@ impl Pending {
         }
     }
 
-    pub fn leave_received(&mut self, cx: &Context, leave: Signed<Leave>) {
+    pub(crate) fn leave_received(&mut self, cx: &Context, leave: Signed<Leave>) {
         if !cx.is_voter() || self.leaves.len() >= MAX_PENDING || self.leaves.contains_key(&leave.by) {
             return;
         }
@@ -61,7 +61,7 @@ impl Pending {
         }
     }
 
-    pub fn stand_received(&mut self, cx: &Context, statement: Signed<Stand>) {
+    pub(crate) fn stand_received(&mut self, cx: &Context, statement: Signed<Stand>) {
         let stands = &self.stands;
         if !cx.is_voter() || stands.len() >= MAX_PENDING || stands.contains_key(&statement.by) {
             return;
@@ -72,7 +72,7 @@ impl Pending {
         }
     }
 
-    pub fn declaration_received(&mut self, cx: &Context, statement: Signed<Declaration>) {
+    pub(crate) fn declaration_received(&mut self, cx: &Context, statement: Signed<Declaration>) {
         let (control, next) = (&cx.state.control, cx.height() + 1);
         if cx.is_voter()
             && self.declarations.len() < MAX_PENDING
@@ -83,7 +83,7 @@ impl Pending {
     }
 
     /// Handles a member's statement about its bandwidth, or a change of the owner.
-    pub fn change_received(&mut self, cx: &Context, request: Signed<ChangeRequest>) {
+    pub(crate) fn change_received(&mut self, cx: &Context, request: Signed<ChangeRequest>) {
         if request.content.uplink().is_none() {
             self.changes.received(cx, vec![request]);
         } else if cx.is_voter()
@@ -95,7 +95,7 @@ impl Pending {
     }
 
     /// Revokes a member or an invitation at the user's command.
-    pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
+    pub(crate) fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
         if cx.charter.owner(&cx.state.control) == Some(cx.me) {
             return self.changes.request(cx, vec![Change::Ban(key)]);
         }
@@ -105,7 +105,7 @@ impl Pending {
         self.repeat_revocations(cx);
     }
 
-    pub fn revocation_received(&mut self, cx: &mut Context, statement: Signed<Revocation>) {
+    pub(crate) fn revocation_received(&mut self, cx: &mut Context, statement: Signed<Revocation>) {
         self.keep_evidence(cx, Evidence::Revoked(statement));
     }
 
@@ -122,13 +122,13 @@ impl Pending {
 
     /// A block reveals what a member announced to other voters, which may contradict what it announced
     /// here.
-    pub fn note_contradictions(&mut self, cx: &mut Context, slots: &Slots, block: &Block) {
+    pub(crate) fn note_contradictions(&mut self, cx: &mut Context, slots: &Slots, block: &Block) {
         for evidence in slots.contradictions(cx.ground(), block) {
             self.keep_evidence(cx, evidence);
         }
     }
 
-    pub fn keep_evidence(&mut self, cx: &mut Context, evidence: Evidence) {
+    pub(crate) fn keep_evidence(&mut self, cx: &mut Context, evidence: Evidence) {
         let is_known = |known: &Evidence| match (known, &evidence) {
             (Evidence::FailedChecks(known), Evidence::FailedChecks(new)) => known
                 .first()
@@ -154,14 +154,14 @@ impl Pending {
     }
 
     /// Whether a statement is worth a block of its own. Bandwidths wait for the next one.
-    pub fn has_statements(&self, blobs: &Blobs) -> bool {
+    pub(crate) fn has_statements(&self, blobs: &Blobs) -> bool {
         let of_members =
             self.stands.is_empty() && self.declarations.is_empty() && self.changes.ready(blobs).is_empty();
         !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && of_members)
     }
 
     /// As many as one block may have, without the owner's changes.
-    pub fn statements(&self) -> Vec<Item> {
+    pub(crate) fn statements(&self) -> Vec<Item> {
         let joins = self.joins.values().take(limits::JOINS).cloned().map(Item::Join);
         let leaves = self.leaves.values().take(limits::JOINS).cloned().map(Item::Leave);
         let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
@@ -172,7 +172,7 @@ impl Pending {
     }
 
     /// Drops statements that the new head has fulfilled or made stale.
-    pub fn forget_stale(&mut self, cx: &mut Context) {
+    pub(crate) fn forget_stale(&mut self, cx: &mut Context) {
         let (charter, scope, control) = (&cx.charter, cx.scope(), &cx.state.control);
         let next = control.height + 1;
         self.joins.retain(|_, join| transition::check_join(charter, scope, control, next, join).is_ok());

@@ -14,7 +14,13 @@ use crate::session::machines::batch::Batch;
 
 impl Decide {
     /// Proposes, if it is this peer's turn and what can be closed is here.
-    pub fn propose(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>, collect: &Collect) {
+    pub(crate) fn propose(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        open_batch: Option<&Batch>,
+        collect: &Collect,
+    ) {
         let Some((height, attempt, _)) = self.voting.proposing else { return };
         if height != cx.height() + 1 || self.candidates.is_running() {
             return;
@@ -76,7 +82,7 @@ impl Decide {
     }
 
     /// The state after the proposed items is known: the proposal can leave.
-    pub fn proposal_ready(
+    pub(crate) fn proposal_ready(
         &mut self,
         now: Time,
         cx: &Context,

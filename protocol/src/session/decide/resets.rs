@@ -35,19 +35,19 @@ pub(in crate::session) struct Resets {
 }
 
 impl Resets {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "precommits before resets", self.said.len(), MAX_PRECOMMITS);
     }
 }
 
 impl Decide {
     /// When the new committee may decide.
-    pub fn reset_due(&self, cx: &Context) -> Option<Time> {
+    pub(crate) fn reset_due(&self, cx: &Context) -> Option<Time> {
         cx.adopted_reset().map(|_| self.resets.since.max(cx.head_at) + LAST_CALL)
     }
 
     /// Stores a new reset. Returns whether it changes the voters of the next height.
-    pub fn keep_reset(&mut self, now: Time, cx: &mut Context, reset: Signed<Reset>) -> bool {
+    pub(crate) fn keep_reset(&mut self, now: Time, cx: &mut Context, reset: Signed<Reset>) -> bool {
         let known = cx.reset.as_ref().map_or(0, |known| known.content.generation);
         if reset.content.generation <= known {
             return false;

@@ -40,14 +40,14 @@ pub(in crate::session) struct Voting {
 }
 
 impl Voting {
-    pub fn new(charter: &Charter, signer: &Signer) -> Voting {
+    pub(crate) fn new(charter: &Charter, signer: &Signer) -> Voting {
         let known = charter.cache.signatures.clone();
         let consensus = Consensus::new(Some(signer.clone()), charter.session, known, Timeouts::default());
         Voting { consensus, proposing: None, work: Span::ZERO }
     }
 
     /// Records the duration of a proposal or its check, as a decaying maximum.
-    pub fn took(&mut self, now: Time, since: Option<Time>) {
+    pub(crate) fn took(&mut self, now: Time, since: Option<Time>) {
         let Some(since) = since else { return };
         let faded = Span(self.work.0 - self.work.0 / 8);
         self.work = now.since(since).max(faded);
@@ -61,7 +61,7 @@ impl Voting {
 
 impl Decide {
     /// Begins consensus on the height after the head. Returns whether this peer takes part.
-    pub fn start_height(&mut self, now: Time, cx: &mut Context, readiness: Readiness) -> bool {
+    pub(crate) fn start_height(&mut self, now: Time, cx: &mut Context, readiness: Readiness) -> bool {
         self.voting.proposing = None;
         if !readiness.can_vote(cx) {
             return false;
@@ -73,7 +73,7 @@ impl Decide {
     }
 
     /// Enters the height once there is something to decide, and skips proposers that are gone.
-    pub fn enter(&mut self, now: Time, cx: &Context, collect: &Collect) {
+    pub(crate) fn enter(&mut self, now: Time, cx: &Context, collect: &Collect) {
         if !self.voting.consensus.is_entered() && self.wants_height(now, cx, collect) {
             self.voting.consensus.enter(now);
         }
@@ -114,7 +114,7 @@ impl Decide {
     }
 
     /// When this voter looks again at what it waits for, beside the timers of consensus.
-    pub fn timeouts(&self, cx: &Context, collect: &Collect) -> Vec<Time> {
+    pub(crate) fn timeouts(&self, cx: &Context, collect: &Collect) -> Vec<Time> {
         let entered = self.voting.consensus.is_entered();
         let mut times = Vec::new();
         if !entered || self.has_deferred() {
@@ -139,7 +139,7 @@ impl Decide {
     }
 
     /// Acts on what consensus says, up to what concerns other parts.
-    pub fn drain(&mut self, now: Time, cx: &mut Context, slots: &Slots) -> Option<Decision> {
+    pub(crate) fn drain(&mut self, now: Time, cx: &mut Context, slots: &Slots) -> Option<Decision> {
         while let Some(output) = self.voting.consensus.poll_output() {
             match output {
                 ConsensusOutput::Persist { record, sync } => {
@@ -170,7 +170,7 @@ impl Decide {
     }
 
     /// Replays the vote log if its height is still undecided. Returns whether it did.
-    pub fn replay_votes(
+    pub(crate) fn replay_votes(
         &mut self,
         now: Time,
         cx: &Context,

@@ -14,25 +14,21 @@ impl Session {
     }
 
     /// After the last block: the members and connected peers that are not known to have it.
-    #[doc(hidden)]
     pub fn peers_without_result(&self) -> Vec<PeerKey> {
         self.participation.without_result(&self.cx).into_iter().collect()
     }
 
     /// Tells the other members that this site adds noise. Call it before the first input.
-    #[doc(hidden)]
     pub fn declare_noise(&mut self, noise: Option<Noise>) {
         self.participation.declaring.noise = noise;
     }
 
     /// Sets the user's limit on downloads, beyond which this peer declares no bandwidth to the voters.
-    #[doc(hidden)]
     pub fn limit_downloads(&mut self, limit: Rate) {
         self.participation.measuring.download_limit = limit.limit();
     }
 
     /// Tells the other members that the validation loss has stopped improving.
-    #[doc(hidden)]
     pub fn declare_convergence(&mut self, now: Time) {
         self.participation.declaring.conclude(&self.cx, true);
         self.make_progress(now);

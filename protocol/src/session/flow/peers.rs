@@ -10,7 +10,6 @@ use crate::session::message::Message;
 
 impl Session {
     /// Takes back what [`Session::circle`] returned before a restart.
-    #[doc(hidden)]
     pub fn restore_circle(&mut self, statement: Signed<Circle>) {
         self.follow.ciphers.circle_received(&mut self.cx, statement);
     }

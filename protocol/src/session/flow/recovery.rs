@@ -152,7 +152,6 @@ impl Session {
     }
 
     /// Why the voters cannot be reset now, to the `chosen` members or else to reachable ones.
-    #[doc(hidden)]
     pub fn reset_refusal(&self, now: Time, chosen: Option<Vec<PeerKey>>) -> Option<String> {
         self.signed_reset(now, chosen).err()
     }

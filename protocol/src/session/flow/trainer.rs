@@ -16,25 +16,21 @@ impl Session {
     }
 
     /// Whether this peer has a trainer.
-    #[doc(hidden)]
     pub fn has_trainer(&self) -> bool {
         self.contribute.training.has_trainer()
     }
 
     /// Says that the trainer has spent this much of its current command on something else, which must not count towards its speed.
-    #[doc(hidden)]
     pub fn trainer_was_diverted(&mut self, now: Time, span: Span) {
         self.contribute.orders.discount(now, span);
     }
 
     /// The number of samples in one of this peer's steps.
-    #[doc(hidden)]
     pub fn samples_per_step(&self) -> u64 {
         self.contribute.training.samples_per_step()
     }
 
     /// The leased samples that probably follow those of the latest command, for a trainer that prefetches.
-    #[doc(hidden)]
     pub fn upcoming_samples(&self, count: u64) -> Vec<u64> {
         self.contribute.training.upcoming_samples(count)
     }

@@ -37,25 +37,25 @@ pub(in crate::session) struct Applying {
 }
 
 impl Applying {
-    pub fn new(certified: CertifiedBlock) -> Applying {
+    pub(crate) fn new(certified: CertifiedBlock) -> Applying {
         Applying { hash: certified.block.hash(), certified, plan: None, lacks: None }
     }
 }
 
 impl Follow {
     /// Consensus decided the next block. If another route already applies this height, that is the same block.
-    pub fn decided(&mut self, certified: CertifiedBlock) {
+    pub(crate) fn decided(&mut self, certified: CertifiedBlock) {
         self.applying = Some(Applying::new(certified));
     }
 
     /// The state on which the next block was to be applied is not the head any more.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.applying = None;
         self.swarm.give_up();
     }
 
     /// The pieces of the next block's result, with their slot.
-    pub fn awaited_pieces(&self) -> impl Iterator<Item = (Slot, Hash)> {
+    pub(crate) fn awaited_pieces(&self) -> impl Iterator<Item = (Slot, Hash)> {
         let block = self.applying.as_ref().map(|applying| &applying.certified.block);
         let slots =
             block.into_iter().flat_map(|block| block.closings().map(move |closing| (closing.slot, block)));
@@ -63,7 +63,7 @@ impl Follow {
     }
 
     /// Whether this blob may have been the last one missing.
-    pub fn may_advance_with(&self, root: &Hash) -> bool {
+    pub(crate) fn may_advance_with(&self, root: &Hash) -> bool {
         let lacks = self.applying.as_ref().and_then(|applying| applying.lacks);
         lacks.is_none_or(|lacks| lacks == *root)
     }
@@ -85,7 +85,7 @@ impl Follow {
     }
 
     /// Fetches and computes what the next certified block needs. Returns what came of it, once that is known.
-    pub fn advance(
+    pub(crate) fn advance(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -146,7 +146,7 @@ impl Follow {
     }
 
     /// Handles a failed fetch. If the next block needs the blob, a snapshot may have to replace it.
-    pub fn blob_failed(&mut self, cx: &Context, root: Hash) {
+    pub(crate) fn blob_failed(&mut self, cx: &Context, root: Hash) {
         self.catch_up.page_failed(&root);
         self.swarm.failed(&root);
         let names = |applying: &Applying| applying.certified.block.blobs().any(|named| named == root);

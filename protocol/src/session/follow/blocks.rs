@@ -20,7 +20,7 @@ const LATE: Span = Span::seconds(1);
 
 impl Follow {
     /// Handles a peer's announced head. Returns whether it has advanced.
-    pub fn head_received(&mut self, cx: &mut Context, from: PeerKey, height: Height) -> bool {
+    pub(crate) fn head_received(&mut self, cx: &mut Context, from: PeerKey, height: Height) -> bool {
         let news = self.catch_up.told_head(from, height);
         if height < cx.height() && height + 1 >= cx.height() {
             // A peer that is one block behind may have missed the gossip. One that is further behind
@@ -31,7 +31,7 @@ impl Follow {
         news
     }
 
-    pub fn certified_received(&mut self, cx: &Context, from: PeerKey, certified: CertifiedBlock) {
+    pub(crate) fn certified_received(&mut self, cx: &Context, from: PeerKey, certified: CertifiedBlock) {
         let height = certified.block.height;
         self.catch_up.passed_on(from, height);
         self.spreading.heard_spread(cx, &certified);
@@ -40,7 +40,7 @@ impl Follow {
         }
     }
 
-    pub fn blocks_received(&mut self, now: Time, cx: &mut Context, from: PeerKey, reply: BlockReply) {
+    pub(crate) fn blocks_received(&mut self, now: Time, cx: &mut Context, from: PeerKey, reply: BlockReply) {
         if reply.blocks.is_empty() && reply.head > cx.height() {
             self.catch_up.lacks_blocks(from, cx.height());
         }
@@ -63,7 +63,7 @@ impl Follow {
     }
 
     /// Requests blocks or a snapshot from a peer that is ahead.
-    pub fn ask_for_blocks(&mut self, now: Time, cx: &mut Context) {
+    pub(crate) fn ask_for_blocks(&mut self, now: Time, cx: &mut Context) {
         // A kept history has no gaps, as long as others have what is in them.
         let longest = match cx.options.keep_history && !self.catch_up.are_blocks_gone(cx.height()) {
             true => u64::MAX,
@@ -98,7 +98,7 @@ impl Follow {
     /// Votes are exchanged only between voters. A vote for a future height is accepted only from its
     /// author: it cannot be verified before that height begins, and a forged one would displace the real
     /// one.
-    pub fn is_welcome(
+    pub(crate) fn is_welcome(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -117,7 +117,7 @@ impl Follow {
     /// The recipients of a beacon, if one is due. Voters always send to each other, and a few other
     /// neighbours take turns. In a large session every peer has many neighbours, so it always hears from
     /// some.
-    pub fn beacon_recipients(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
+    pub(crate) fn beacon_recipients(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
         if now < self.next_beacon {
             return None;
         }

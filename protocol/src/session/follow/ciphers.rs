@@ -18,19 +18,19 @@ pub(in crate::session) struct Ciphers {
 }
 
 impl Ciphers {
-    pub fn new(charter: &Charter) -> Ciphers {
+    pub(crate) fn new(charter: &Charter) -> Ciphers {
         let first = (!charter.features.is_public()).then(|| (0, Cipher::new(charter, None)));
         Ciphers { known: first.into_iter().collect(), statement: None }
     }
 
     /// Encrypts a message for gossip. The block that removes a member is the last one that it can read.
-    pub fn encipher(&self, cx: &Context, message: &Message) -> Vec<u8> {
+    pub(crate) fn encipher(&self, cx: &Context, message: &Message) -> Vec<u8> {
         let bytes = message.to_bytes();
         self.cipher_for(cx, message).map_or(bytes.clone(), |(_, cipher)| cipher.seal(&bytes))
     }
 
     /// Whether this peer has a key for the message that no member has who was removed before it.
-    pub fn may_gossip(&self, cx: &Context, message: &Message) -> bool {
+    pub(crate) fn may_gossip(&self, cx: &Context, message: &Message) -> bool {
         !cx.charter.features.revokes_reading()
             || self
                 .cipher_for(cx, message)
@@ -43,12 +43,12 @@ impl Ciphers {
     }
 
     /// The creator's latest secret.
-    pub fn statement(&self) -> Option<&Signed<Circle>> {
+    pub(crate) fn statement(&self) -> Option<&Signed<Circle>> {
         self.statement.as_ref()
     }
 
     /// Decrypts gossip, if this peer has the key. Other peers may not have the newest key yet.
-    pub fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    pub(crate) fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         let known = &self.known;
         match known.is_empty() {
             true => Some(Cow::Borrowed(bytes)),
@@ -57,7 +57,7 @@ impl Ciphers {
     }
 
     /// After a member was removed, the session's creator issues a new secret to the others.
-    pub fn close_circle(&mut self, cx: &mut Context) {
+    pub(crate) fn close_circle(&mut self, cx: &mut Context) {
         let out = out(cx);
         if cx.charter.features.revokes_reading()
             && cx.charter.administrator(&cx.state.control) == Some(cx.me)
@@ -67,7 +67,7 @@ impl Ciphers {
         }
     }
 
-    pub fn circle_received(&mut self, cx: &mut Context, statement: Signed<Circle>) {
+    pub(crate) fn circle_received(&mut self, cx: &mut Context, statement: Signed<Circle>) {
         let is_new = cx.charter.features.revokes_reading() && statement.content.out > self.announced_out();
         let is_from_creator = cx.charter.issuers(&cx.state.control).any(|key| key == statement.by);
         if is_new && is_from_creator && statement.holds(Domain::Circle, circle_scope(cx)) {
@@ -80,7 +80,7 @@ impl Ciphers {
 
     /// Sends the creator's secret to the remaining members. A peer that does not yet know who was
     /// removed sends nothing.
-    pub fn send_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
+    pub(crate) fn send_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
         if let Some(statement) = &self.statement
             && statement.content.out <= out(cx)
         {

@@ -23,7 +23,7 @@ impl Follow {
     }
 
     /// Why this peer must stop, if it has just learned of a fork.
-    pub fn take_conflict(&mut self, cx: &Context) -> Option<String> {
+    pub(crate) fn take_conflict(&mut self, cx: &Context) -> Option<String> {
         let (height, session) = (self.conflict.take()?, cx.charter.session.short());
         let to_follow = match cx.voters() == [cx.me] {
             true => {

@@ -12,7 +12,7 @@ pub(super) mod snapshots;
 mod spreading;
 mod swarm;
 
-pub use super::machines::{cadence, catch_up, writes};
+pub use super::machines::{catch_up, writes};
 
 use super::context::Context;
 use super::message::credit::Credit;
@@ -45,7 +45,7 @@ pub(super) struct Follow {
 }
 
 impl Follow {
-    pub fn new(cx: &Context) -> Follow {
+    pub(super) fn new(cx: &Context) -> Follow {
         Follow {
             catch_up: CatchUp::default(),
             applying: None,
@@ -61,7 +61,7 @@ impl Follow {
         }
     }
 
-    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+    pub(super) fn holdings(&self, cx: &Context, to: Tell<'_>) {
         self.snapshots.holdings(to);
         self.swarm.holdings(to);
         self.catch_up.holdings(cx.charter.shape().most_pages(), to);

@@ -18,7 +18,7 @@ use crate::session::message::SnapshotOffer;
 pub(super) const ENOUGH_SOURCES: usize = 6;
 
 impl Follow {
-    pub fn snapshot_received(
+    pub(crate) fn snapshot_received(
         &mut self,
         cx: &mut Context,
         blobs: &mut Blobs,
@@ -82,7 +82,7 @@ impl Follow {
     }
 
     /// The latest committee that this peer has verified.
-    pub fn sitting(&self, cx: &Context) -> Sitting {
+    pub(crate) fn sitting(&self, cx: &Context) -> Sitting {
         self.catch_up.walked.clone().unwrap_or_else(|| Sitting::of(&cx.state.control))
     }
 
@@ -100,7 +100,7 @@ impl Follow {
     }
 
     /// Resumes a snapshot download after a restart.
-    pub fn take_up_snapshot(&mut self, cx: &mut Context, blobs: &mut Blobs, offer: SnapshotOffer) {
+    pub(crate) fn take_up_snapshot(&mut self, cx: &mut Context, blobs: &mut Blobs, offer: SnapshotOffer) {
         if check_offer(&cx.charter, &mut self.sitting(cx), cx.height(), &offer).is_ok() {
             self.take_snapshot(cx, blobs, offer);
         }
@@ -125,14 +125,14 @@ impl Follow {
     }
 
     /// Pages that failed are asked for again.
-    pub fn fetch_pages(&self, now: Time, cx: &mut Context, blobs: &mut Blobs) {
+    pub(crate) fn fetch_pages(&self, now: Time, cx: &mut Context, blobs: &mut Blobs) {
         for root in blobs.take_failed(now, |root| self.catch_up.wants_page(root)) {
             self.fetch_page(cx, blobs, root);
         }
     }
 
     /// A blob is in the store: it may be the last page of a snapshot.
-    pub fn page_stored(&mut self, cx: &mut Context, root: &Hash) {
+    pub(crate) fn page_stored(&mut self, cx: &mut Context, root: &Hash) {
         if let Some(offer) = self.catch_up.page_stored(root) {
             cx.outputs.push_back(Output::Assemble(AssembleJob::new(cx.charter.clone(), offer)));
         }

@@ -42,7 +42,7 @@ struct Kept {
 
 impl Snapshots {
     /// What a restart found; when they were made is not known.
-    pub fn found(&mut self, now: Time, heights: &[Height]) {
+    pub(crate) fn found(&mut self, now: Time, heights: &[Height]) {
         let latest = heights.len().saturating_sub(AT_MOST);
         self.kept.clear();
         heights[latest..].iter().for_each(|height| self.add(now, *height));
@@ -52,7 +52,7 @@ impl Snapshots {
         self.kept.push_back(Kept { height, at: now, arrived: self.arrived });
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "snapshots", self.kept.len(), AT_MOST);
     }
 
@@ -72,7 +72,7 @@ impl Snapshots {
     }
 
     /// A block was applied: what it counted was written, and a snapshot may be due.
-    pub fn is_due(&mut self, now: Time, cx: &mut Context, certified: &CertifiedBlock) -> bool {
+    pub(crate) fn is_due(&mut self, now: Time, cx: &mut Context, certified: &CertifiedBlock) -> bool {
         let height = certified.block.height;
         let block = &certified.block;
         let needed: u64 = needed_blobs(cx, block).iter().map(|(_, length)| length).sum();
@@ -101,7 +101,7 @@ impl Snapshots {
     }
 
     /// Writes a snapshot, and releases the data that is no longer needed.
-    pub fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
+    pub(crate) fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
         let bytes = page_bytes(snapshot.pages());
         cx.writes.wrote_snapshot(now, bytes);
         if self.kept.is_empty() && cx.charter.link_budget.is_some() {

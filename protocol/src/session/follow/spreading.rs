@@ -36,12 +36,12 @@ pub(in crate::session) struct Spreading {
 
 impl Spreading {
     /// When a block is to be spread.
-    pub fn timeout(&self) -> Option<Time> {
+    pub(crate) fn timeout(&self) -> Option<Time> {
         self.due.as_ref().map(|(at, _)| *at)
     }
 
     /// A block is applied, on which these voted.
-    pub fn applied(&mut self, height: Height, voters: Sitting) {
+    pub(crate) fn applied(&mut self, height: Height, voters: Sitting) {
         self.applied = Some((height, voters));
     }
 
@@ -54,13 +54,13 @@ impl Spreading {
     /// Whether a gossiped block may be forwarded: it must be certified and recent. Old blocks could be
     /// replayed forever, and peers that forward them would look like flooders. Every quorum of
     /// precommits is a different certificate, so only one per height is forwarded.
-    pub fn vouches_for_block(&self, cx: &Context, certified: &CertifiedBlock) -> bool {
+    pub(crate) fn vouches_for_block(&self, cx: &Context, certified: &CertifiedBlock) -> bool {
         certified.block.height > self.heard && self.is_recent(cx, certified)
     }
 
     /// Records that others are spreading a block. A block that this peer would not forward does not
     /// count, since its sender may have sent it to no other peer.
-    pub fn heard_spread(&mut self, cx: &Context, certified: &CertifiedBlock) {
+    pub(crate) fn heard_spread(&mut self, cx: &Context, certified: &CertifiedBlock) {
         if self.is_recent(cx, certified) {
             self.heard(certified.block.height);
         }
@@ -79,7 +79,7 @@ impl Spreading {
     }
 
     /// Whether it may be this voter's turn once a block of the present height is the head.
-    pub fn turn_to_spread(&self, now: Time, cx: &Context, certified: &CertifiedBlock) -> Option<Turn> {
+    pub(crate) fn turn_to_spread(&self, now: Time, cx: &Context, certified: &CertifiedBlock) -> Option<Turn> {
         let heard = certified.block.height <= self.heard;
         if heard || !cx.is_voter() {
             return None;
@@ -95,7 +95,7 @@ impl Spreading {
     }
 
     /// A block is the head.
-    pub fn spread(&mut self, now: Time, cx: &mut Context, turn: Turn, certified: CertifiedBlock) {
+    pub(crate) fn spread(&mut self, now: Time, cx: &mut Context, turn: Turn, certified: CertifiedBlock) {
         match turn {
             Turn::First => self.publish_block(cx, certified),
             Turn::Next => self.due = Some((now + ECHO_TIMEOUT, certified)),
@@ -103,7 +103,7 @@ impl Spreading {
     }
 
     /// Publishes the blocks that no other peer has published.
-    pub fn spread_due(&mut self, now: Time, cx: &mut Context) {
+    pub(crate) fn spread_due(&mut self, now: Time, cx: &mut Context) {
         if let Some((_, certified)) = self.due.take_if(|(at, _)| *at <= now) {
             self.publish_block(cx, certified);
         }

@@ -34,7 +34,7 @@ impl Cadence {
     /// Whether the `number`-th occasion is one to write at. The more is used ahead, the rarer they
     /// are: at multiples of a power of two, so that peers with about the same share choose the same
     /// and can give the same snapshot to a joiner together.
-    pub fn is_due_at(&self, now: Time, number: u64) -> bool {
+    pub(crate) fn is_due_at(&self, now: Time, number: u64) -> bool {
         let ahead = self.paid.since(now);
         if Mutant::WritesAlways.lives() {
             return true;

@@ -3,7 +3,7 @@
 //! None of them sees the session's `Context` or any part, so each can be tested alone, and any part may use their types.
 
 pub mod batch;
-pub mod cadence;
+pub(crate) mod cadence;
 pub mod catch_up;
 pub mod consensus;
 pub(in crate::session) mod recent_norms;

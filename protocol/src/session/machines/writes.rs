@@ -61,7 +61,7 @@ impl Writes {
     }
 
     /// Records a write of `bytes` bytes of contributions.
-    pub fn contributed(&mut self, now: Time, bytes: u64) {
+    pub(crate) fn contributed(&mut self, now: Time, bytes: u64) {
         let lasted = now.since(self.since);
         if lasted > WINDOW {
             self.since += Span(lasted.0 / 2);

@@ -5,9 +5,7 @@ use bincode::{Decode, Encode};
 use crate::agreed::limits;
 
 /// How far a joiner's download has come. All joiners of a session cut its files into the same pieces.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-#[non_exhaustive]
 pub struct DownloadState {
     /// Its data plane addresses. There are none while it serves nothing.
     pub addresses: Vec<String>,

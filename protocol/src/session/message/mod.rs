@@ -1,6 +1,5 @@
 //! The messages peers exchange on the control plane, and their sizes.
 
-#[doc(hidden)]
 pub mod credit;
 mod download;
 #[cfg(test)]
@@ -164,7 +163,6 @@ pub enum Message {
     /// The metrics on the sender's validation rows, and those that its script has named, each as the bits of an f32.
     Validation(Validation, Vec<(String, u32)>),
     /// The owner changes the session.
-    #[doc(hidden)]
     Change(Signed<ChangeRequest>),
     /// The sender will not be ready for this slot of a session with timed rounds, so the slot need not wait for it.
     Skip(Slot),
@@ -198,7 +196,6 @@ pub enum Disclosure<'a> {
 }
 
 /// The metrics of a certified model on some validation rows. Each metric is the bits of an f32.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Validation {
     /// The model's height.

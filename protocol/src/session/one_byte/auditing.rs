@@ -49,7 +49,7 @@ impl Doubts {
         self.distrusted.retain(|_, until| *until >= ordinal);
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "suspected members", self.suspected.len(), MAX_MEMBERS);
         report_size(to, "distrusted members", self.distrusted.len(), MAX_MEMBERS);
     }
@@ -58,7 +58,7 @@ impl Doubts {
 impl Stepping {
     /// Handles a contribution that contradicts an audit, in a step that its author signed or that only
     /// the lists attribute to it.
-    pub fn doubt(
+    pub(crate) fn doubt(
         &mut self,
         cx: &Context,
         open_batch: Option<&Batch>,
@@ -75,7 +75,7 @@ impl Stepping {
     }
 
     /// At the start of a batch, disputes the contributions of members that recently faked samples.
-    pub fn dispute_distrusted(&mut self, slots: &mut Slots, slot: Slot) {
+    pub(crate) fn dispute_distrusted(&mut self, slots: &mut Slots, slot: Slot) {
         self.doubts.forget(slot.ordinal);
         for member in self.doubts.distrusted.keys() {
             slots.dispute(slot, *member, "its recent samples failed an audit".into(), false);
@@ -83,7 +83,7 @@ impl Stepping {
     }
 
     /// Records the sequencer of the latest list.
-    pub fn note_sequencer(&mut self, training: &mut Training, sequencer: PeerKey) {
+    pub(crate) fn note_sequencer(&mut self, training: &mut Training, sequencer: PeerKey) {
         if self.lists_by.replace(sequencer).is_some_and(|before| before != sequencer) {
             training.batch_mut().into_iter().for_each(Batch::orderer_changed);
         }

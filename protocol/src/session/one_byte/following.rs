@@ -17,7 +17,7 @@ use crate::session::message::Message;
 
 impl Stepping {
     /// What this peer measured in a step.
-    pub fn measured(
+    pub(crate) fn measured(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -61,7 +61,7 @@ impl Stepping {
     }
 
     /// Sends this peer's unlisted samples to the sequencer.
-    pub fn send_samples(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>) {
+    pub(crate) fn send_samples(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>) {
         let Some(batch) = open_batch else { return };
         let (sequencer, orders) = (self.sequencer(cx, batch), self.orders(now, cx, batch));
         let due = |step: u32| match self.sent {
@@ -93,7 +93,7 @@ impl Stepping {
     }
 
     /// Handles a step's list from the sequencer.
-    pub fn list_received(
+    pub(crate) fn list_received(
         &mut self,
         now: Time,
         cx: &Context,

@@ -104,7 +104,7 @@ impl Stepping {
         (self.opened, self.measuring_since) = (now, if is_busy { measuring_since } else { now });
     }
 
-    pub fn holdings(&self, method: Option<&OneByte>, selected: usize, to: Tell<'_>) {
+    pub(super) fn holdings(&self, method: Option<&OneByte>, selected: usize, to: Tell<'_>) {
         self.doubts.holdings(to);
         report_size(to, "members notified of lists", self.answered.len(), selected);
         report_size(to, "members that sent samples", self.heard.len(), selected);
@@ -153,7 +153,13 @@ impl Stepping {
     }
 
     /// Begins the batch of the open slot, where the method has batches.
-    pub fn begin_batch(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
+    pub(crate) fn begin_batch(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        training: &mut Training,
+        slots: &mut Slots,
+    ) {
         let Some(method) = cx.charter.manifest.method.one_byte().cloned() else { return };
         let slot = Slot { stream: 0, ordinal: cx.state.control.closed[0] };
         let (selected, is_held) =
@@ -219,7 +225,7 @@ impl Stepping {
 
     /// A peer connected. If it is the sequencer, it may have missed this peer's samples. It sends its own again, unless it has
     /// lost them in a restart.
-    pub fn sends_again(&mut self, cx: &Context, open_batch: Option<&Batch>, peer: &PeerKey) {
+    pub(crate) fn sends_again(&mut self, cx: &Context, open_batch: Option<&Batch>, peer: &PeerKey) {
         let orders = open_batch.is_some_and(|batch| self.sequencer(cx, batch) == Some(*peer));
         self.sent.take_if(|_| orders);
         let position = open_batch.and_then(|batch| batch.drawn().binary_search(peer).ok());
@@ -245,7 +251,13 @@ impl Stepping {
     }
 
     /// Everything about the batch that has become possible, or due.
-    pub fn make_progress(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
+    pub(crate) fn make_progress(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        training: &mut Training,
+        slots: &mut Slots,
+    ) {
         while let Some(batch) = training.batch() {
             if self.orders(now, cx, batch)
                 && !batch.is_full()
@@ -301,7 +313,11 @@ impl Stepping {
     }
 
     /// When something about the batch is due.
-    pub fn timeouts(&self, cx: &Context, open_batch: Option<&Batch>) -> impl Iterator<Item = Time> + use<> {
+    pub(super) fn timeouts(
+        &self,
+        cx: &Context,
+        open_batch: Option<&Batch>,
+    ) -> impl Iterator<Item = Time> + use<> {
         let batch = open_batch.filter(|batch| !batch.is_full());
         let timeout = batch.and_then(|batch| self.waits_until(cx, batch));
         let unlisted = batch.is_some_and(|batch| batch.unlisted().next().is_some());
@@ -322,7 +338,7 @@ impl Stepping {
     }
 
     /// The batch of steps is over: what this peer sent of it is signed. The others have it from the lists.
-    pub fn contribute_batch(
+    pub(crate) fn contribute_batch(
         &self,
         now: Time,
         cx: &mut Context,

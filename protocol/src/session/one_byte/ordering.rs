@@ -20,7 +20,14 @@ const FIRST_OPENING: Span = Span::seconds(3);
 
 impl Stepping {
     /// Keeps a member's samples until their step is listed.
-    pub fn take_samples(&mut self, now: Time, batch: &Batch, step: u32, position: usize, bytes: Vec<u8>) {
+    pub(crate) fn take_samples(
+        &mut self,
+        now: Time,
+        batch: &Batch,
+        step: u32,
+        position: usize,
+        bytes: Vec<u8>,
+    ) {
         self.waiting.entry((step, position)).or_insert_with(|| {
             let needed = batch.list_before(step).and_then(|list| self.listed_at.get(list as usize));
             let began = self.heard.insert(position, now).max(needed.copied()).unwrap_or(self.opened);
@@ -29,7 +36,7 @@ impl Stepping {
     }
 
     /// Handles a member's samples of a step.
-    pub fn samples_received(
+    pub(crate) fn samples_received(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -85,7 +92,7 @@ impl Stepping {
     }
 
     /// How long the samples of the next step that are here wait for others.
-    pub fn waits_until(&self, cx: &Context, batch: &Batch) -> Option<Time> {
+    pub(crate) fn waits_until(&self, cx: &Context, batch: &Batch) -> Option<Time> {
         let (manifest, next) = (&cx.charter.manifest, batch.listed());
         let arrivals = self.waiting.range((next, 0)..(next + 1, 0)).map(|(_, (_, arrival))| *arrival);
         let (arrivals, missing): (Vec<Arrival>, _) = (arrivals.collect(), self.missing(cx, batch));
@@ -121,13 +128,19 @@ impl Stepping {
     }
 
     /// Whether the next step has waited long enough.
-    pub fn is_step_ready(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
+    pub(crate) fn is_step_ready(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
         self.next_list.is_none_or(|next| now >= next)
             && self.waits_until(cx, batch).is_some_and(|until| now >= until)
     }
 
     /// Lists the next step and sends the list to all members.
-    pub fn list_step(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
+    pub(crate) fn list_step(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        training: &mut Training,
+        slots: &mut Slots,
+    ) {
         let Some(batch) = training.batch_mut() else { return };
         let (slot, step) = (batch.slot, batch.listed());
         let (mut listed, mut bytes) = (0u64, Vec::new());

@@ -43,7 +43,7 @@ pub(super) struct OpenStep {
 
 impl OpenStep {
     /// Until when the missing members are worth waiting for. There is no end before the first samples arrive.
-    pub fn worth_until(&self) -> Option<Time> {
+    pub(crate) fn worth_until(&self) -> Option<Time> {
         let (first, pace) = self.first_and_pace()?;
         let here = self.arrivals.len() as u64;
         let percent = (100 * 100 * (here + self.missing as u64) / here).isqrt().max(MIN_PERCENT);
@@ -54,7 +54,7 @@ impl OpenStep {
     }
 
     /// Until when the missing members are waited for if the step needs them, when steps have `lately` taken this long.
-    pub fn needed_until(&self, lately: Span) -> Option<Time> {
+    pub(crate) fn needed_until(&self, lately: Span) -> Option<Time> {
         let (first, pace) = self.first_and_pace()?;
         Some(first + pace.times(MAX_SLOWDOWN).max(lately.max(MIN_WAIT + self.opening).times(NEEDED_FACTOR)))
     }

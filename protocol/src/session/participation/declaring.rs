@@ -23,7 +23,7 @@ pub(in crate::session) struct Declaring {
 }
 
 impl Declaring {
-    pub fn conclude(&mut self, cx: &Context, converged: bool) {
+    pub(crate) fn conclude(&mut self, cx: &Context, converged: bool) {
         (self.verdict, self.next) = (Some((converged, cx.height())), Time::default());
     }
 
@@ -44,7 +44,13 @@ impl Declaring {
         Some(Declaration { height: cx.height(), noise: self.noise, converged })
     }
 
-    pub fn declare(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
+    pub(crate) fn declare(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        readiness: Readiness,
+        pending: &mut Pending,
+    ) {
         let Some(declaration) = self.due(cx, readiness).filter(|_| now >= self.next) else { return };
         self.next = now + AGAIN;
         let signed = cx.signer.seal(Domain::Declaration, cx.scope(), declaration);
@@ -52,7 +58,7 @@ impl Declaring {
         cx.send(cx.other_voters(), Message::Declare(signed));
     }
 
-    pub fn timeout(&self, cx: &Context, readiness: Readiness) -> Option<Time> {
+    pub(crate) fn timeout(&self, cx: &Context, readiness: Readiness) -> Option<Time> {
         self.due(cx, readiness).map(|_| self.next)
     }
 }

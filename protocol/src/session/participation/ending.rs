@@ -56,16 +56,16 @@ pub(in crate::session) struct Complete {
 }
 
 impl Participation {
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         matches!(self.ending, Some(Ending::Over))
     }
 
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         matches!(self.ending, Some(Ending::Stop))
     }
 
     /// Completes the slot in flight, then leaves.
-    pub fn finish(&mut self, training: &mut Training) {
+    pub(crate) fn finish(&mut self, training: &mut Training) {
         (self.keeps_serving, self.has_downloaders) = (false, false);
         if self.ending.is_none() {
             training.finish();
@@ -74,7 +74,7 @@ impl Participation {
     }
 
     /// Asks to leave now.
-    pub fn leave(&mut self, now: Time, cx: &Context, training: &mut Training) {
+    pub(crate) fn leave(&mut self, now: Time, cx: &Context, training: &mut Training) {
         (self.keeps_serving, self.has_downloaders) = (false, false);
         if !cx.is_complete() {
             training.set_paused(true, &cx.state);
@@ -83,14 +83,20 @@ impl Participation {
     }
 
     /// Saves a checkpoint and ends, still a member.
-    pub fn stop(&mut self, orders: &mut Orders) {
+    pub(crate) fn stop(&mut self, orders: &mut Orders) {
         if !self.is_over() {
             self.ending = Some(Ending::Stop);
             orders.request_save();
         }
     }
 
-    pub fn check_completion(&mut self, now: Time, cx: &mut Context, orders: &mut Orders, catch_up: &CatchUp) {
+    pub(crate) fn check_completion(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        orders: &mut Orders,
+        catch_up: &CatchUp,
+    ) {
         // A stop must not turn into serving without an end.
         self.keeps_serving &= !self.is_stopping();
         self.has_downloaders &= !self.is_stopping();
@@ -108,7 +114,14 @@ impl Participation {
     }
 
     /// Handles a peer's announced head; `news` is true if it has advanced.
-    pub fn acknowledged(&mut self, now: Time, cx: &Context, peer: PeerKey, height: Height, news: bool) {
+    pub(crate) fn acknowledged(
+        &mut self,
+        now: Time,
+        cx: &Context,
+        peer: PeerKey,
+        height: Height,
+        news: bool,
+    ) {
         let last = cx.height();
         let Some(Ending::Complete(complete)) = &mut self.ending else { return };
         if height >= last {
@@ -121,7 +134,7 @@ impl Participation {
     }
 
     /// The last downloader gets as much time for the result as a peer that was there at the end.
-    pub fn set_downloaders(&mut self, now: Time, has_any: bool) {
+    pub(crate) fn set_downloaders(&mut self, now: Time, has_any: bool) {
         self.has_downloaders = has_any;
         if let Some(Ending::Complete(complete)) = &mut self.ending {
             (complete.since, complete.nearer) = (now, now);
@@ -129,14 +142,14 @@ impl Participation {
     }
 
     /// The members and connected peers that have not acknowledged the last block.
-    pub fn without_result(&self, cx: &Context) -> BTreeSet<PeerKey> {
+    pub(crate) fn without_result(&self, cx: &Context) -> BTreeSet<PeerKey> {
         let Some(Ending::Complete(complete)) = &self.ending else { return BTreeSet::new() };
         let members = cx.state.control.members.iter().map(|member| member.key);
         let all = members.chain(cx.connected.iter().copied());
         all.filter(|key| *key != cx.me && !complete.acknowledged.contains(key)).collect()
     }
 
-    pub fn ending_timeout(&self, cx: &Context, done_at: Time) -> Option<Time> {
+    pub(crate) fn ending_timeout(&self, cx: &Context, done_at: Time) -> Option<Time> {
         match &self.ending {
             Some(Ending::Complete(complete)) => {
                 let [all, those_in_reach] = serves_until(cx, complete);
@@ -151,7 +164,7 @@ impl Participation {
     }
 
     /// Advances the ending as far as possible. Returns whether to send a request to leave.
-    pub fn drive_ending(
+    pub(crate) fn drive_ending(
         &mut self,
         now: Time,
         cx: &mut Context,

@@ -59,7 +59,7 @@ impl Participation {
         !cx.options.contribute && self.ending.is_none() && member && readiness.may_sign()
     }
 
-    pub fn ask_to_join(
+    pub(crate) fn ask_to_join(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -92,7 +92,13 @@ impl Participation {
         cx.send(voters, Message::Join(signed));
     }
 
-    pub fn ask_to_go(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
+    pub(crate) fn ask_to_go(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        readiness: Readiness,
+        pending: &mut Pending,
+    ) {
         if self.wants_out(cx, readiness) && now >= self.next_join {
             self.next_join = now + JOIN_AGAIN;
             ask_to_leave(cx, pending);
@@ -100,7 +106,13 @@ impl Participation {
     }
 
     /// Declares or withdraws this peer's candidacy.
-    pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
+    pub(crate) fn ask_for_seat(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        readiness: Readiness,
+        pending: &mut Pending,
+    ) {
         let Some(stands) = self.pending_candidacy(cx, readiness).filter(|_| now >= self.next_stand) else {
             return;
         };
@@ -153,7 +165,7 @@ impl Participation {
     }
 
     /// When this peer next repeats a request to join, to leave or for a seat.
-    pub fn timeouts(&self, cx: &Context, readiness: Readiness) -> [Option<Time>; 2] {
+    pub(super) fn timeouts(&self, cx: &Context, readiness: Readiness) -> [Option<Time>; 2] {
         let join =
             (self.wants_to_join(cx, readiness) || self.wants_out(cx, readiness)).then_some(self.next_join);
         [join, self.pending_candidacy(cx, readiness).map(|_| self.next_stand)]

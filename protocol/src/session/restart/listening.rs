@@ -52,7 +52,7 @@ pub(in crate::session) struct Listening {
 }
 
 impl Listening {
-    pub fn new(now: Time, wal: Vec<WalRecord>) -> Listening {
+    pub(crate) fn new(now: Time, wal: Vec<WalRecord>) -> Listening {
         Listening {
             since: now,
             progress: now,
@@ -64,7 +64,7 @@ impl Listening {
         }
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "answers while listening", self.heard.len(), MAX_IN_REACH);
     }
 
@@ -77,21 +77,21 @@ impl Listening {
     }
 
     /// The chain advanced, so the answers concern a finished height.
-    pub fn progressed(&mut self, now: Time) {
+    pub(crate) fn progressed(&mut self, now: Time) {
         (self.progress, self.ask_again) = (now, now);
     }
 
     /// Whether blocks have arrived recently, since it began listening.
-    pub fn hears_blocks(&self, now: Time) -> bool {
+    pub(crate) fn hears_blocks(&self, now: Time) -> bool {
         self.progress > self.since && now.since(self.progress) < SILENT
     }
 
     /// Whether all voters that are online have had time to answer, and no block has arrived meanwhile.
-    pub fn has_stalled(&self, now: Time) -> bool {
+    pub(crate) fn has_stalled(&self, now: Time) -> bool {
         now >= self.progress + LONG
     }
 
-    pub fn timeouts(&self) -> [Time; 5] {
+    pub(crate) fn timeouts(&self) -> [Time; 5] {
         let since = |span| self.since + span;
         [since(COURTESY), since(LONG), since(CLAIM_TIMEOUT), self.progress + CLAIM_TIMEOUT, self.ask_again]
     }
@@ -123,12 +123,12 @@ struct Needs {
 
 impl Restart {
     /// From now on nothing is signed until other peers have reported this key's statements.
-    pub fn begin_listening(&mut self, now: Time, wal: Vec<WalRecord>) {
+    pub(crate) fn begin_listening(&mut self, now: Time, wal: Vec<WalRecord>) {
         self.recall.listening = Some(Listening::new(now, wal));
     }
 
     /// Asks until nothing that was signed before can be missed. Returns whether that is so now.
-    pub fn continue_listening(&mut self, now: Time, cx: &mut Context, catch_up: &CatchUp) -> bool {
+    pub(crate) fn continue_listening(&mut self, now: Time, cx: &mut Context, catch_up: &CatchUp) -> bool {
         let (needs, alone, head) = (needs(cx), decides_alone(cx), cx.height());
         // A sole voter that joins with nothing but its key knows of no member to ask, but its invitation names a later block.
         let is_early = alone && cx.options.invited.as_ref().is_some_and(|(height, _)| head < *height);
@@ -159,7 +159,7 @@ impl Restart {
     }
 
     /// A newly connected voter is asked even if enough have answered, since it may know more.
-    pub fn ask_for_statements(&mut self, cx: &mut Context, peer: PeerKey) {
+    pub(crate) fn ask_for_statements(&mut self, cx: &mut Context, peer: PeerKey) {
         if decides_alone(cx) || cx.voters().contains(&peer) {
             self.recall.asked.insert(peer);
             cx.send(vec![peer], Message::GetStatements);
@@ -167,18 +167,18 @@ impl Restart {
     }
 
     /// The question or its answer was lost.
-    pub fn ask_again(&self, cx: &mut Context) {
+    pub(crate) fn ask_again(&self, cx: &mut Context) {
         let unanswered = self.recall.asked.intersection(&cx.connected).copied().collect();
         cx.send(unanswered, Message::GetStatements);
     }
 
     /// A peer is gone, and the question to it is void.
-    pub fn will_not_answer(&mut self, peer: &PeerKey) {
+    pub(crate) fn will_not_answer(&mut self, peer: &PeerKey) {
         self.recall.asked.remove(peer);
     }
 
     /// Answers with the statements of `peer`'s own key that may still matter.
-    pub fn statements_asked(&self, cx: &mut Context, slots: &Slots, decide: &Decide, peer: PeerKey) {
+    pub(crate) fn statements_asked(&self, cx: &mut Context, slots: &Slots, decide: &Decide, peer: PeerKey) {
         let head = self.chain_end(cx);
         let mut said = decide.statements_of(cx, &peer);
         said.extend(self.logged().filter(|record| record.height() > head).filter_map(statement));
@@ -199,7 +199,7 @@ impl Restart {
     }
 
     /// Whether an answer was requested and comes from a peer that counts.
-    pub fn heeds_answer(
+    pub(crate) fn heeds_answer(
         &mut self,
         cx: &Context,
         catch_up: &mut CatchUp,
@@ -218,7 +218,7 @@ impl Restart {
     }
 
     /// Records that a peer's answer has been processed; its chain ends at `head`.
-    pub fn answered(&mut self, from: PeerKey, head: Height) {
+    pub(crate) fn answered(&mut self, from: PeerKey, head: Height) {
         if let Some(listening) = &mut self.recall.listening {
             listening.hear(from, head);
         }

@@ -30,33 +30,38 @@ pub(super) struct Restart {
 
 impl Restart {
     /// Whether there is a state on which blocks may be applied.
-    pub fn may_apply(&self) -> bool {
+    pub(crate) fn may_apply(&self) -> bool {
         self.halted.is_none() && !self.repair.lacks_state()
     }
 
     /// What is on the disk comes first, unless it is of no use: a contribution that it needs is gone
     /// everywhere, or it leads to no state.
-    pub fn may_ask(&self, catch_up: &CatchUp) -> bool {
+    pub(crate) fn may_ask(&self, catch_up: &CatchUp) -> bool {
         let useless = catch_up.needs_snapshot() || self.repair.needs_others();
         let replaying = self.restoring.is_some() || self.repair.lacks_state();
         self.halted.is_none() && (!replaying || useless)
     }
 
     /// Handles a new head.
-    pub fn progressed(&mut self, now: Time, cx: &mut Context) {
+    pub(super) fn progressed(&mut self, now: Time, cx: &mut Context) {
         self.recall.progressed(now);
         self.compare_with_suspect(cx);
     }
 
     /// Halts this peer's chain permanently, because continuing could only make things worse.
-    pub fn halt(&mut self, cx: &mut Context, training: &mut Training, reason: String) {
+    pub(crate) fn halt(&mut self, cx: &mut Context, training: &mut Training, reason: String) {
         cx.warn(reason.clone());
         training.stop(Waiting::Stopped);
         self.halted = Some(reason);
     }
 
     /// Detects a block that shows that other peers continued from a reset below this peer's head.
-    pub fn look_for_branch(&mut self, cx: &mut Context, training: &mut Training, certified: &CertifiedBlock) {
+    pub(crate) fn look_for_branch(
+        &mut self,
+        cx: &mut Context,
+        training: &mut Training,
+        certified: &CertifiedBlock,
+    ) {
         let block = &certified.block;
         if block.height > cx.height() || block.generation <= cx.state.control.generation {
             return;

@@ -63,7 +63,7 @@ pub(in crate::session) struct Recall {
 }
 
 impl Recall {
-    pub fn bar(&self) -> Option<&Bar> {
+    pub(crate) fn bar(&self) -> Option<&Bar> {
         self.bar.as_ref()
     }
 
@@ -73,17 +73,17 @@ impl Recall {
     }
 
     /// The chain advanced.
-    pub fn progressed(&mut self, now: Time) {
+    pub(crate) fn progressed(&mut self, now: Time) {
         if let Some(listening) = &mut self.listening {
             listening.progressed(now);
         }
     }
 
-    pub fn timeouts(&self) -> impl Iterator<Item = Time> {
+    pub(crate) fn timeouts(&self) -> impl Iterator<Item = Time> {
         self.listening.iter().flat_map(Listening::timeouts).chain(self.late)
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "peers asked for statements", self.asked.len(), MAX_IN_REACH);
         report_size(to, "own statements met", self.met.len(), MAX_MET);
         if let Some(listening) = &self.listening {
@@ -104,7 +104,7 @@ impl Recall {
 
 impl Restart {
     /// What this peer may sign and do at this moment.
-    pub fn readiness(&self) -> Readiness {
+    pub(crate) fn readiness(&self) -> Readiness {
         Readiness {
             replaying: self.restoring.is_some(),
             repairing: self.repair.is_going_on(),
@@ -117,7 +117,7 @@ impl Restart {
         }
     }
 
-    pub fn remember_bar(&mut self, cx: &mut Context, bar: Option<Bar>) {
+    pub(crate) fn remember_bar(&mut self, cx: &mut Context, bar: Option<Bar>) {
         let Some(bar) = bar.filter(|bar| bar.key == cx.me) else { return };
         if bar.lifted {
             self.recall.returning = true;
@@ -129,7 +129,7 @@ impl Restart {
 
     /// Skips the slots and heights that this key may have signed for elsewhere. Returns the log of the
     /// height that was running.
-    pub fn stop_listening(
+    pub(crate) fn stop_listening(
         &mut self,
         now: Time,
         cx: &mut Context,
@@ -153,13 +153,13 @@ impl Restart {
     }
 
     /// The log of the height that was running when this peer stopped, while it is not replayed.
-    pub fn logged(&self) -> impl Iterator<Item = &WalRecord> {
+    pub(crate) fn logged(&self) -> impl Iterator<Item = &WalRecord> {
         let restoring = self.restoring.iter().flat_map(|restoring| restoring.wal());
         restoring.chain(self.recall.listening.iter().flat_map(|listening| &listening.wal))
     }
 
     /// This key contributed to a slot, and not from this folder.
-    pub fn met_contribution(
+    pub(crate) fn met_contribution(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,
@@ -182,7 +182,7 @@ impl Restart {
     }
 
     /// This key signed something that is not in this folder.
-    pub fn met_own(
+    pub(crate) fn met_own(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,
@@ -221,7 +221,13 @@ impl Restart {
     }
 
     /// Blocks this peer's signing until its user allows it again.
-    pub fn bar(&mut self, cx: &mut Context, outgoing: &mut Outgoing, decide: &mut Decide, cause: String) {
+    pub(crate) fn bar(
+        &mut self,
+        cx: &mut Context,
+        outgoing: &mut Outgoing,
+        decide: &mut Decide,
+        cause: String,
+    ) {
         let reason = format!(
             "{cause}. It signs nothing more and only follows. If the newer folder is gone for good, \
              `driftless resume --vote` lets it take part again; otherwise the remedy is a new key \
@@ -243,7 +249,7 @@ impl Restart {
     /// Lifts the bar after the user confirms that nothing else signs with this key. The peer listens
     /// again, then takes part from the next slots and the next height, since it may have signed
     /// something in the current ones. Returns whether it must start listening now.
-    pub fn lift_bar(&mut self, cx: &mut Context, training: &mut Training) -> bool {
+    pub(crate) fn lift_bar(&mut self, cx: &mut Context, training: &mut Training) -> bool {
         let Some(bar) = self.recall.bar.take() else { return false };
         let lifted = Record::Bar(Some(Bar { lifted: true, ..bar }));
         cx.persist(lifted);
@@ -253,7 +259,7 @@ impl Restart {
     }
 
     /// This key's known statements, once a height that it is skipping has waited for it for too long.
-    pub fn needed_after_all(&mut self, now: Time, cx: &Context) -> Option<Vec<Message>> {
+    pub(crate) fn needed_after_all(&mut self, now: Time, cx: &Context) -> Option<Vec<Message>> {
         self.recall.late.take_if(|late| *late <= now)?;
         let next = cx.height() + 1;
         (next < self.recall.vote_from).then(|| {
@@ -264,7 +270,7 @@ impl Restart {
 
     /// The chain advanced, so the height and slots that were open when the bar was lifted may have
     /// ended.
-    pub fn end_return(&mut self, now: Time, cx: &mut Context) {
+    pub(crate) fn end_return(&mut self, now: Time, cx: &mut Context) {
         if !self.recall.returning || self.restoring.is_some() || self.recall.listening.is_some() {
             return;
         }

@@ -32,16 +32,16 @@ pub(in crate::session) struct Repair {
 }
 
 impl Repair {
-    pub fn is_going_on(&self) -> bool {
+    pub(crate) fn is_going_on(&self) -> bool {
         self.stage != Stage::Whole
     }
 
     /// Whether there is no state on which a block could be applied.
-    pub fn lacks_state(&self) -> bool {
+    pub(crate) fn lacks_state(&self) -> bool {
         matches!(self.stage, Stage::Reads | Stage::NeedsOthers)
     }
 
-    pub fn needs_others(&self) -> bool {
+    pub(crate) fn needs_others(&self) -> bool {
         self.stage == Stage::NeedsOthers
     }
 }
@@ -62,7 +62,7 @@ enum Stage {
 
 impl Restart {
     /// The state here does not lead to the certified block of `height`. Returns whether the disk is read for it.
-    pub fn begin_repair(
+    pub(crate) fn begin_repair(
         &mut self,
         cx: &mut Context,
         training: &mut Training,
@@ -85,7 +85,7 @@ impl Restart {
     }
 
     /// Returns what the state is rebuilt from, if the disk can help.
-    pub fn disk_was_read(
+    pub(crate) fn disk_was_read(
         &mut self,
         cx: &mut Context,
         catch_up: &mut CatchUp,
@@ -114,7 +114,7 @@ impl Restart {
     }
 
     /// Reports what was wrong, once the correct state of the same height is available.
-    pub fn compare_with_suspect(&mut self, cx: &mut Context) {
+    pub(crate) fn compare_with_suspect(&mut self, cx: &mut Context) {
         let height = cx.height();
         if let Some(suspect) = self.repair.suspect.take_if(|suspect| suspect.control.height == height) {
             cx.warn(difference(&suspect, &cx.state));
@@ -122,7 +122,7 @@ impl Restart {
     }
 
     /// The state is rebuilt, or another one took its place.
-    pub fn end_repair(&mut self, cx: &mut Context, catch_up: &mut CatchUp) {
+    pub(crate) fn end_repair(&mut self, cx: &mut Context, catch_up: &mut CatchUp) {
         if std::mem::take(&mut self.repair.stage) == Stage::Whole {
             return;
         }

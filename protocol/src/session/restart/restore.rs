@@ -27,29 +27,29 @@ pub(in crate::session) struct Restoring {
 
 impl Restoring {
     /// Whether the block of this height is on disk already.
-    pub fn covers(&self, height: Height) -> bool {
+    pub(crate) fn covers(&self, height: Height) -> bool {
         self.blocks.contains_key(&height)
     }
 
     /// The log of the height that was running.
-    pub fn wal(&self) -> &[WalRecord] {
+    pub(crate) fn wal(&self) -> &[WalRecord] {
         &self.wal
     }
 
     /// The height of the last block.
-    pub fn last(&self) -> Option<Height> {
+    pub(crate) fn last(&self) -> Option<Height> {
         self.blocks.last_key_value().map(|(height, _)| *height)
     }
 
     /// The block after `head`.
-    pub fn next(&self, head: Height) -> Option<&CertifiedBlock> {
+    pub(crate) fn next(&self, head: Height) -> Option<&CertifiedBlock> {
         self.blocks.get(&(head + 1))
     }
 }
 
 impl Restart {
     /// Keeps what the disk has after the snapshot at which this peer stands.
-    pub fn begin_replay(&mut self, cx: &Context, recovered: Recovered) {
+    pub(crate) fn begin_replay(&mut self, cx: &Context, recovered: Recovered) {
         let base = cx.height();
         let blocks = recovered.blocks.into_iter().map(|block| (block.block.height, block));
         self.restoring = Some(Restoring {
@@ -63,23 +63,23 @@ impl Restart {
     }
 
     /// Where the block after the head comes from.
-    pub fn source(&self, cx: &Context) -> Source<'_> {
+    pub(crate) fn source(&self, cx: &Context) -> Source<'_> {
         self.restoring.as_ref().map_or(Source::Peers, |restoring| Source::Disk(restoring.next(cx.height())))
     }
 
     /// Whether the block of this height is replayed from the disk.
-    pub fn is_on_disk(&self, height: Height) -> bool {
+    pub(crate) fn is_on_disk(&self, height: Height) -> bool {
         self.restoring.as_ref().is_some_and(|restoring| restoring.covers(height))
     }
 
     /// Where this peer's chain ends: the end of what is on its disk, while that is replayed.
-    pub fn chain_end(&self, cx: &Context) -> Height {
+    pub(crate) fn chain_end(&self, cx: &Context) -> Height {
         let restored = self.restoring.as_ref().and_then(|restoring| restoring.last());
         restored.unwrap_or(0).max(cx.height())
     }
 
     /// Notes while replaying whether a block after the checkpoint counted this peer.
-    pub fn note_counted(&mut self, height: Height, counted: &[bool]) {
+    pub(crate) fn note_counted(&mut self, height: Height, counted: &[bool]) {
         if let Some(restoring) = &mut self.restoring {
             let later = restoring.checkpoint.as_ref().is_some_and(|checkpoint| height > checkpoint.height);
             restoring.counted_since |= later && counted.contains(&true);
@@ -87,7 +87,7 @@ impl Restart {
     }
 
     /// What is left to take up, once the last block on disk is applied.
-    pub fn end_replay(&mut self, cx: &mut Context, catch_up: &mut CatchUp) -> Option<Restoring> {
+    pub(crate) fn end_replay(&mut self, cx: &mut Context, catch_up: &mut CatchUp) -> Option<Restoring> {
         let restoring = self.restoring.take_if(|restoring| restoring.next(cx.height()).is_none())?;
         self.end_repair(cx, catch_up);
         Some(restoring)

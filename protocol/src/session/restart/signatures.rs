@@ -11,7 +11,7 @@ use crate::session::message::Message;
 
 impl Restart {
     /// A vote or a proposal of this peer's own key came while it does not vote: is it news?
-    pub fn look_for_own_statement(
+    pub(crate) fn look_for_own_statement(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,
@@ -42,7 +42,7 @@ impl Restart {
     }
 
     /// An announcement of this peer's own key came back to it.
-    pub fn own_announcement_received(
+    pub(crate) fn own_announcement_received(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,
@@ -64,7 +64,7 @@ impl Restart {
     }
 
     /// Looks for statements of this key in a certified block that came from others.
-    pub fn look_for_own(
+    pub(crate) fn look_for_own(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,
@@ -109,7 +109,7 @@ impl Restart {
     }
 
     /// The state jumps over blocks that are not seen: what it counts of this peer must be known.
-    pub fn look_for_own_in(
+    pub(crate) fn look_for_own_in(
         &mut self,
         cx: &mut Context,
         contribute: &mut Contribute,

@@ -71,7 +71,7 @@ impl Influence {
     ///
     /// # Errors
     /// Whose influence is too large.
-    pub fn observe(&self, step: Step<'_>) -> Result<(), String> {
+    pub(crate) fn observe(&self, step: Step<'_>) -> Result<(), String> {
         let Step { before, block, after, aggregations } = step;
         self.draws(before, block, &[], |draw| draw.members.is_none())?;
         // If turns are extended, the block that opens a slot selects for it before it changes the

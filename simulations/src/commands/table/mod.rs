@@ -11,9 +11,7 @@ mod frontier;
 pub mod learning;
 pub mod methods;
 pub mod one_byte;
-#[allow(unreachable_pub)]
 mod results;
-#[doc(hidden)]
 pub mod speedup;
 pub mod traffic;
 pub mod utilization;

@@ -78,7 +78,7 @@ impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
         Ok(None)
     }
 
-    pub fn add(&self, run: &Run<O>) -> io::Result<()> {
+    pub(crate) fn add(&self, run: &Run<O>) -> io::Result<()> {
         // One write, so that lines of two threads do not mix.
         (&self.file).write_all((serde_json::to_string(run)? + "\n").as_bytes())
     }

@@ -19,7 +19,7 @@ const SCHEMA: &str = "fedcompass-trace/1";
 
 /// A trace.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Trace {
+pub(crate) struct Trace {
     schema: String,
     scheduler: Scheduler,
     aggregator: Aggregator,
@@ -96,7 +96,7 @@ impl Trace {
     ///
     /// # Errors
     /// Other bytes, or settings that the schedule does not have.
-    pub fn from_json(bytes: &[u8]) -> Result<Trace, TraceError> {
+    pub(crate) fn from_json(bytes: &[u8]) -> Result<Trace, TraceError> {
         let trace: Trace =
             serde_json::from_slice(bytes).map_err(|error| TraceError::Malformed(error.to_string()))?;
         if trace.schema != SCHEMA {

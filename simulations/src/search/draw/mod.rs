@@ -92,7 +92,6 @@ impl Draw {
     }
 
     /// The same under the lowest rules that it can have. The rules change the session ID, and with it every selection.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_oldest_rules(seed: u64) -> Draw {
         if let Some(draw) = volunteers(seed).or_else(|| straggler(seed)) {

@@ -125,7 +125,7 @@ impl Reference<'_> {
     }
 
     /// The summed loss of predicting the last T of T + 1 tokens.
-    pub fn nats(&self, row: &[u32]) -> f64 {
+    pub(super) fn nats(&self, row: &[u32]) -> f64 {
         let add = |x: &mut Rows, y: Rows| {
             x.iter_mut().flatten().zip(y.into_iter().flatten()).for_each(|(x, y)| *x += y);
         };

@@ -3,7 +3,6 @@
 mod command;
 mod inbound;
 mod peers;
-#[allow(unreachable_pub)]
 mod questions;
 mod requests;
 

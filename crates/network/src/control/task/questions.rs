@@ -31,7 +31,7 @@ pub(super) struct IncomingQueue {
 
 impl IncomingQueue {
     /// Queues a request, unless too many are waiting.
-    pub fn take(&mut self, question: Incoming, limits: &Limits) {
+    pub(super) fn take(&mut self, question: Incoming, limits: &Limits) {
         let waiting = self.waiting.iter().map(|other| (other.from, other.applicant));
         let of_peer = self.answering.values().copied().chain(waiting.clone());
         let of_peer = of_peer.filter(|(peer, _)| *peer == question.from).count();
@@ -44,7 +44,7 @@ impl IncomingQueue {
     }
 
     /// The next request to answer. It holds its permit until it is `done`.
-    pub fn next(&mut self, limits: &Limits) -> Option<Incoming> {
+    pub(super) fn next(&mut self, limits: &Limits) -> Option<Incoming> {
         let answering = self.answering.values().map(|(_, applicant)| *applicant);
         let finds_permit =
             |question: &Incoming| has_permit(limits.serving, answering.clone(), question.applicant);
@@ -55,7 +55,7 @@ impl IncomingQueue {
     }
 
     /// A request was answered or failed.
-    pub fn done(&mut self, id: &InboundRequestId) {
+    pub(super) fn done(&mut self, id: &InboundRequestId) {
         self.answering.remove(id);
         self.waiting.retain(|question| question.id != *id);
     }

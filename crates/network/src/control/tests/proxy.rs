@@ -23,8 +23,8 @@ type Dialogue = Vec<(&'static [u8], &'static [u8])>;
 async fn dial_through(scheme: &str, dialogue: Dialogue, peer: &Node) -> Node {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = format!("{scheme}://{CREDENTIALS}{}", listener.local_addr().unwrap()).parse().unwrap();
-    let config = ControlConfig { listen: Vec::new(), ..config(1) };
-    let (control, events) = Control::start_behind(config, Some(proxy)).await.unwrap();
+    let config = ControlConfig { listen: Vec::new(), proxy: Some(proxy), ..config(1) };
+    let (control, events) = Control::start(config).await.unwrap();
     control.dial(TARGET.parse().unwrap(), None);
     let (mut client, _) = listener.accept().await.unwrap();
     for (expected, answer) in dialogue {
@@ -85,8 +85,8 @@ async fn nothing_is_dialled_directly_when_the_proxy_is_down() {
     let down = tokio::net::TcpSocket::new_v4().unwrap();
     down.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let proxy = format!("http://{}", down.local_addr().unwrap()).parse().unwrap();
-    let config = ControlConfig { listen: Vec::new(), ..config(1) };
-    let (control, events) = Control::start_behind(config, Some(proxy)).await.unwrap();
+    let config = ControlConfig { listen: Vec::new(), proxy: Some(proxy), ..config(1) };
+    let (control, events) = Control::start(config).await.unwrap();
     let mut a = Node { control, events };
     for (address, reason) in [(b.tcp(), "cannot be reached"), (b.quic(), "not supported")] {
         a.control.dial(address, None);

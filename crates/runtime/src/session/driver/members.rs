@@ -59,7 +59,7 @@ struct Taken {
 
 impl Members {
     /// Starts with the members and voters of `state`, the state after block `head`.
-    pub fn new(
+    pub(crate) fn new(
         charter: &Arc<Charter>,
         state: &State,
         head: Hash,
@@ -102,7 +102,7 @@ impl Members {
     }
 
     /// Decides whether to accept a blob from this peer, and counts it if so.
-    pub fn take(&self, from: &PeerKey, root: &Hash, length: u64) -> bool {
+    pub(crate) fn take(&self, from: &PeerKey, root: &Hash, length: u64) -> bool {
         let mut inner = self.lock();
         if !self.lengths.contains(&length) || !inner.known.contains(from) {
             return false;
@@ -122,7 +122,7 @@ impl Members {
     }
 
     /// Whether this peer may receive the session's messages and blobs.
-    pub fn hears(&self, peer: &PeerKey) -> bool {
+    pub(crate) fn hears(&self, peer: &PeerKey) -> bool {
         self.knows(peer)
             || match &self.readers {
                 Some(readers) => readers.includes(peer),
@@ -131,22 +131,22 @@ impl Members {
     }
 
     /// Whether peers without a seat, followers included, download results from each other.
-    pub fn has_swarm(&self) -> bool {
+    pub(crate) fn has_swarm(&self) -> bool {
         self.has_swarm
     }
 
     /// Whether non-members are refused unless their invitation is still valid.
-    pub fn checks_invitations(&self) -> bool {
+    pub(crate) fn checks_invitations(&self) -> bool {
         self.checks_invitations
     }
 
     /// Who is admitted, if the session checks invitations.
-    pub fn admissions(&self) -> Option<&Arc<Admissions>> {
+    pub(crate) fn admissions(&self) -> Option<&Arc<Admissions>> {
         self.admissions.as_ref().filter(|_| self.checks_invitations)
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
-    pub fn invite(&self, peer: PeerKey, shown: &Admittance, control: &ControlPage) -> bool {
+    pub(crate) fn invite(&self, peer: PeerKey, shown: &Admittance, control: &ControlPage) -> bool {
         match &self.readers {
             Some(readers) => readers.admit(peer, shown, control),
             None => self.admissions().is_none_or(|admissions| admissions.admit(peer, shown)),
@@ -154,28 +154,28 @@ impl Members {
     }
 
     /// Frees a disconnected reader's place if it is needed.
-    pub fn disconnected(&self, peer: &PeerKey) {
+    pub(crate) fn disconnected(&self, peer: &PeerKey) {
         self.readers.iter().for_each(|readers| readers.disconnected(peer));
     }
 
     /// Whether this peer is a member or a voter.
-    pub fn knows(&self, peer: &PeerKey) -> bool {
+    pub(crate) fn knows(&self, peer: &PeerKey) -> bool {
         self.lock().known.contains(peer)
     }
 
     /// Whether this peer is a member, a voter or the owner, who stays that when it is removed for its absence.
-    pub fn expects(&self, peer: &PeerKey) -> bool {
+    pub(crate) fn expects(&self, peer: &PeerKey) -> bool {
         self.knows(peer) || self.lock().owner == Some(*peer)
     }
 
     /// All members, and the voters among them.
-    pub fn members_and_voters(&self) -> (BTreeSet<PeerKey>, BTreeSet<PeerKey>) {
+    pub(crate) fn members_and_voters(&self) -> (BTreeSet<PeerKey>, BTreeSet<PeerKey>) {
         let inner = self.lock();
         (inner.known.clone(), inner.voters.clone())
     }
 
     /// Updates the membership if the head has moved.
-    pub fn follow(&self, state: &State, head: impl FnOnce() -> Hash) {
+    pub(crate) fn follow(&self, state: &State, head: impl FnOnce() -> Hash) {
         let height = state.control.height;
         let mut inner = self.lock();
         if inner.height == height {

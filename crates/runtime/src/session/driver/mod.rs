@@ -68,7 +68,8 @@ pub(crate) use neighbours::Neighbours;
 pub use owner::OwnerRequest;
 pub(crate) use peers::{Seen, source};
 pub use report::{SessionEvent, SessionStatus};
-pub use shards::{SHARD_CACHE, Shards};
+pub use shards::SHARD_CACHE;
+pub(crate) use shards::Shards;
 
 /// Capacity of the queue of inputs from threads and tasks.
 pub(crate) const INPUTS: usize = 512;
@@ -218,7 +219,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// A driver of a session whose clock started at `origin`.
-    pub fn new(
+    pub(crate) fn new(
         session: Session,
         parts: Parts,
         answers: mpsc::Sender<Input>,
@@ -263,7 +264,7 @@ impl Driver {
     }
 
     /// Runs until the session ends.
-    pub async fn run(mut self, mut channels: Channels) -> Result<Ending, DriverError> {
+    pub(crate) async fn run(mut self, mut channels: Channels) -> Result<Ending, DriverError> {
         self.restore_gossip_key();
         self.restore_credit();
         self.pass_metrics_to_script();

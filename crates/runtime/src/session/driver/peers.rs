@@ -35,7 +35,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub fn connected(&mut self, peer: PeerKey, seen: Seen) {
+    pub(super) fn connected(&mut self, peer: PeerKey, seen: Seen) {
         if self.seen.len() < MAX_PEERS || self.seen.contains_key(&peer) {
             self.seen.insert(peer, seen);
         }
@@ -43,7 +43,7 @@ impl Addresses {
 
     /// Keeps a disconnected peer's addresses in case it returns, but only while there is room, so that
     /// short-lived peers cannot crowd out others.
-    pub fn disconnected(&mut self, peer: PeerKey) {
+    pub(super) fn disconnected(&mut self, peer: PeerKey) {
         self.greeted_by.remove(&peer);
         if self.advertised.len() > MAX_PEERS / 2 {
             self.advertised.remove(&peer);
@@ -52,7 +52,7 @@ impl Addresses {
     }
 
     /// Whether a connected peer said that it is in the session.
-    pub fn has_greeted(&self, peer: &PeerKey) -> bool {
+    pub(super) fn has_greeted(&self, peer: &PeerKey) -> bool {
         self.greeted_by.contains(peer)
     }
 
@@ -62,12 +62,12 @@ impl Addresses {
     }
 
     /// The observed IP address of `peer`.
-    pub fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
+    pub(super) fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
         self.seen.get(peer).and_then(|seen| seen.address)
     }
 
     /// Where to dial `peer` for blobs.
-    pub fn source(&self, peer: PeerKey, control: &Control) -> Source {
+    pub(super) fn source(&self, peer: PeerKey, control: &Control) -> Source {
         let advertised = self.advertised.get(&peer).map_or(&[][..], Vec::as_slice);
         let seen = self.seen(&peer);
         source(peer, seen, advertised, &Neighbourhood::new(control, seen))

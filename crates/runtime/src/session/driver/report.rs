@@ -89,7 +89,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub fn new(
+    pub(super) fn new(
         events: mpsc::Sender<SessionEvent>,
         status: watch::Sender<SessionStatus>,
         origin: Instant,

@@ -33,7 +33,7 @@ const UNAVAILABLE: &str = "waiting for a shard of the dataset that no connected 
     peer that joined with --keep-dataset, must be online. If you have the dataset, join again with --data";
 
 /// A session's shards, and their downloads.
-pub struct Shards {
+pub(crate) struct Shards {
     index: Index,
     store: Arc<BlobStore>,
     /// The shards that were verified in this run.

@@ -22,7 +22,6 @@ pub struct SessionHandle {
     /// The session's current status.
     pub status: watch::Receiver<SessionStatus>,
     /// Whether the session's folder held a pause when it started.
-    #[doc(hidden)]
     pub starts_paused: bool,
     pub(super) control: SessionControl,
     pub(super) task: JoinHandle<Result<Ending, DriverError>>,
@@ -40,36 +39,30 @@ pub struct SessionControl {
 
 impl SessionControl {
     /// The admitted peers, if the session has revocations.
-    #[doc(hidden)]
     pub fn admissions(&self) -> Option<Arc<Admissions>> {
         self.admissions.clone()
     }
 
     /// Where a training script attaches, if the session takes one.
-    #[doc(hidden)]
     pub fn script(&self) -> Option<&Arc<ScriptPort>> {
         self.script.as_ref()
     }
 
     /// The members and their totals.
-    #[doc(hidden)]
     pub fn roster(&self) -> watch::Ref<'_, Roster> {
         self.roster.borrow()
     }
 
-    #[doc(hidden)]
     pub async fn request(&self, request: OwnerRequest) -> Result<(), &'static str> {
         self.owner.send(request).await.map_err(|_| "the session has stopped")
     }
 
     /// Whether a request still waits for the session, as it does while the disk is full.
-    #[doc(hidden)]
     pub fn has_unread_requests(&self) -> bool {
         !self.owner.is_closed() && self.owner.capacity() < self.owner.max_capacity()
     }
 
     /// Waits until the roster meets a condition, the time is over or the session ends. Returns whether it does.
-    #[doc(hidden)]
     pub async fn reaches(&self, within: Duration, condition: impl FnMut(&Roster) -> bool) -> bool {
         let mut roster = self.roster.clone();
         matches!(tokio::time::timeout(within, roster.wait_for(condition)).await, Ok(Ok(_)))

@@ -39,7 +39,6 @@ impl Node {
     }
 
     /// Creates a restricted invitation for a member with up to `size` ranks.
-    #[doc(hidden)]
     pub fn restricted_invitation(
         &self,
         size: u16,

@@ -8,9 +8,7 @@ mod folder;
 mod handle;
 mod inviting;
 mod joining;
-#[allow(unreachable_pub)]
 mod prepared;
-#[allow(unreachable_pub)]
 mod router;
 #[cfg(test)]
 mod tests;
@@ -144,7 +142,6 @@ impl Node {
     }
 
     /// Opens new sockets for a node that was shut down.
-    #[doc(hidden)]
     pub async fn restarted(&self, options: NodeOptions) -> Result<Node, NodeError> {
         let Inner { folder, lasting, control, .. } = &*self.inner;
         let node = Node::connect(folder.clone(), lasting.clone(), options).await?;
@@ -162,6 +159,7 @@ impl Node {
             let seed = signer.seed();
             let NodeOptions { listen, advertise, proxy, .. } = options;
             let config = ControlConfig {
+                proxy: None,
                 seed,
                 listen: Vec::new(),
                 external: advertise.clone(),
@@ -216,19 +214,16 @@ impl Node {
     }
 
     /// Makes the sessions that are opened from now on run on after their last block, until they are stopped.
-    #[doc(hidden)]
     pub fn keep_serving(&self) {
         self.inner.lasting.keeps_serving.store(true, Ordering::Relaxed);
     }
 
     /// Sets the size of the data folder that earlier states must stay within.
-    #[doc(hidden)]
     pub fn limit_disk(&self, bytes: Option<u64>) {
         self.inner.lasting.disk_limit.store(bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Sets the name that the other members see, in all sessions.
-    #[doc(hidden)]
     pub fn set_display_name(&self, text: &str) {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.inner.lasting.name.send_modify(|name| {
@@ -238,19 +233,16 @@ impl Node {
     }
 
     /// The traffic of all sessions and downloads since the process started.
-    #[doc(hidden)]
     pub fn traffic(&self) -> Traffic {
         self.inner.lasting.meter.read(|_| true) + Traffic::of_control(&self.inner.control)
     }
 
     /// The connected peers.
-    #[doc(hidden)]
     pub fn connected(&self) -> Vec<PeerKey> {
         self.inner.control.connected()
     }
 
     /// The active members with which a member has no data connection, if it answers.
-    #[doc(hidden)]
     pub async fn unreached_by(&self, session: Hash, member: PeerKey) -> Option<Vec<PeerKey>> {
         let reply = self.inner.control.request(session, member, Message::GetUnreached.to_bytes()).await;
         match Message::from_bytes(&reply.ok()?).ok()? {
@@ -260,7 +252,6 @@ impl Node {
     }
 
     /// Closes the connections to these peers, which dial again. Only that tells them that a session here has stopped.
-    #[doc(hidden)]
     pub fn reconnect(&self, peers: &[PeerKey]) {
         peers.iter().for_each(|peer| self.inner.control.disconnect(*peer));
     }

@@ -80,7 +80,7 @@ pub(super) struct SessionSeed {
 }
 
 impl SessionSeed {
-    pub fn make(mut self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
+    pub(super) fn make(mut self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
         if !has_trainer {
             // A script has its own checkpoint, also if it attaches before the stored blocks are applied.
             self.recovered.checkpoint = None;
@@ -127,7 +127,11 @@ pub(super) fn entropy() -> Result<[u8; 32], NodeError> {
 }
 
 impl Prepared {
-    pub fn load(inner: &Inner, session: Hash, options: &SessionOptions) -> Result<Prepared, NodeError> {
+    pub(super) fn load(
+        inner: &Inner,
+        session: Hash,
+        options: &SessionOptions,
+    ) -> Result<Prepared, NodeError> {
         let folder = inner.folder.session(session);
         let manifest = folder.manifest()?;
         let charter = Arc::new(Charter::new(manifest.manifest().clone())?);

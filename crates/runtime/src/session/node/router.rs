@@ -35,7 +35,7 @@ pub(super) struct Router {
 
 impl Router {
     /// Takes over the control plane's events.
-    pub fn start(control: Control, events: mpsc::Receiver<ControlEvent>) -> Router {
+    pub(super) fn start(control: Control, events: mpsc::Receiver<ControlEvent>) -> Router {
         let (sender, connected) = watch::channel(BTreeMap::new());
         let (routes, tried, listening, observed, dialled) = Default::default();
         let relays = watch::Sender::default();
@@ -45,7 +45,7 @@ impl Router {
     }
 
     /// From now on the session's events go to the returned channel.
-    pub async fn attach(&self, session: Hash) -> mpsc::Receiver<NetEvent> {
+    pub(super) async fn attach(&self, session: Hash) -> mpsc::Receiver<NetEvent> {
         let (sender, receiver) = mpsc::channel(NET);
         let connected = self.connected.borrow().clone();
         for (peer, seen) in connected {
@@ -56,32 +56,32 @@ impl Router {
     }
 
     /// The session takes no more events.
-    pub async fn detach(&self, session: Hash) {
+    pub(super) async fn detach(&self, session: Hash) {
         self.lock().remove(&session);
     }
 
     /// Watches the connected peers.
-    pub fn connected(&self) -> watch::Receiver<BTreeMap<PeerKey, Seen>> {
+    pub(super) fn connected(&self) -> watch::Receiver<BTreeMap<PeerKey, Seen>> {
         self.connected.clone()
     }
 
     /// Watches the relays through which this peer can be reached.
-    pub fn relays(&self) -> watch::Receiver<BTreeSet<PeerId>> {
+    pub(super) fn relays(&self) -> watch::Receiver<BTreeSet<PeerId>> {
         self.relays.subscribe()
     }
 
     /// IP addresses under which connected peers see this one, each once.
-    pub fn observed(&self) -> BTreeSet<IpAddr> {
+    pub(super) fn observed(&self) -> BTreeSet<IpAddr> {
         self.observed_addresses().iter().filter_map(ip_of).collect()
     }
 
     /// The same with their transports and ports, for each peer.
-    pub fn observed_addresses(&self) -> Vec<Multiaddr> {
+    pub(crate) fn observed_addresses(&self) -> Vec<Multiaddr> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
     /// The connected peer that was dialled at this address or listens there.
-    pub fn found_at(&self, address: &Multiaddr) -> Option<PeerKey> {
+    pub(super) fn found_at(&self, address: &Multiaddr) -> Option<PeerKey> {
         let dialled = self.dialled.lock().unwrap_or_else(PoisonError::into_inner);
         let found = dialled.iter().find(|(_, at)| *at == address).map(|(peer, _)| *peer);
         let listens = || self.addresses().into_iter().find(|(_, listens)| listens.contains(address));
@@ -89,19 +89,19 @@ impl Router {
     }
 
     /// All known addresses of connected peers.
-    pub fn addresses(&self) -> Vec<(PeerKey, Vec<Multiaddr>)> {
+    pub(super) fn addresses(&self) -> Vec<(PeerKey, Vec<Multiaddr>)> {
         let listening = self.listening.lock().unwrap_or_else(PoisonError::into_inner);
         listening.iter().map(|(peer, addresses)| (*peer, addresses.clone())).collect()
     }
 
     /// The addresses of connected peers that this node may dial.
-    pub fn addresses_from_here(&self, control: &Control) -> Vec<(PeerKey, Vec<Multiaddr>)> {
+    pub(crate) fn addresses_from_here(&self, control: &Control) -> Vec<(PeerKey, Vec<Multiaddr>)> {
         let near = |peer| Neighbourhood::new(control, self.seen(&peer));
         self.addresses().into_iter().map(|(peer, all)| (peer, near(peer).of(all))).collect()
     }
 
     /// The IP address at which a connected peer is seen.
-    pub fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
+    pub(super) fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
         self.connected.borrow().get(peer).and_then(|seen| seen.address)
     }
 
@@ -116,7 +116,7 @@ impl Router {
     }
 
     /// The failed dials so far.
-    pub fn tried(&self) -> Tried {
+    pub(super) fn tried(&self) -> Tried {
         self.tried.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

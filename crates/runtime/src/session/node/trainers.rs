@@ -50,7 +50,6 @@ impl Node {
     }
 
     /// Starts a session in which this peer stays a member, as if it were paused.
-    #[doc(hidden)]
     pub async fn open_without_engine(
         &self,
         session: Hash,
@@ -60,7 +59,6 @@ impl Node {
     }
 
     /// Starts a session that a script trains, whatever its model.
-    #[doc(hidden)]
     pub async fn open_for_script(
         &self,
         session: Hash,

@@ -77,7 +77,7 @@ impl Matter {
     }
 
     /// Whether this wait persists while the engine applies other peers' updates.
-    pub fn outlasts_work(self) -> bool {
+    pub(crate) fn outlasts_work(self) -> bool {
         matches!(self, Matter::Twin | Matter::ShownOut)
     }
 

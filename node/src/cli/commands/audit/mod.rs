@@ -172,7 +172,7 @@ fn details(
             if has_noise { "with noisy statistics" } else { "to which it added no noise" }
         ),
         schema
-            .map(|schema| tables::lines_with(schema, if has_noise { NOISY } else { MOMENTS }))
+            .map(|schema| tables::lines(schema, if has_noise { NOISY } else { MOMENTS }))
             .unwrap_or_default(),
     );
     section(

@@ -106,8 +106,8 @@ async fn observed(targets: &[Multiaddr], proxy: Option<Proxy>) -> Result<Option<
     }
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| CommandError::Failed(error.to_string()))?;
-    let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback(seed) };
-    let (control, mut events) = Control::start_behind(config, proxy).await.map_err(NodeError::from)?;
+    let config = ControlConfig { listen: Vec::new(), proxy, ..ControlConfig::loopback(seed) };
+    let (control, mut events) = Control::start(config).await.map_err(NodeError::from)?;
     targets.iter().for_each(|address| control.dial(address.clone(), None));
     let identified = async {
         loop {

@@ -137,7 +137,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
             huggingface::export_merged(into, &trained, &parameters, weights, &how)?
         }
         (None, Some(frozen)) => huggingface::export_merged(into, &trained, &parameters, frozen, &how)?,
-        (None, None) => huggingface::export_with(into, &shape, &parameters, &how)?,
+        (None, None) => huggingface::export(into, &shape, &parameters, &how)?,
     }
     let written = match options.adapters {
         Some(_) => "adapter_config.json and adapter_model.safetensors, which PEFT can load",

@@ -159,7 +159,7 @@ fn columns(schema: &Schema) -> String {
     format!(
         "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale, and limited to ±{LIMIT}. These \
          constants do not describe the cohort: they may be rounded, from one site, set by hand, or quantiles with noise.\n",
-        tables::lines_with(schema, NOISY).join("\n")
+        tables::lines(schema, NOISY).join("\n")
     )
 }
 

@@ -21,13 +21,11 @@ impl CandidateJob {
     }
 
     /// The stream whose mean the job encodes or applies.
-    #[doc(hidden)]
     pub fn stream(&self) -> Option<u16> {
         self.plan.aggregations.first().map(|aggregation| aggregation.slot.stream)
     }
 
     /// Lets the job decode and encode on these threads.
-    #[doc(hidden)]
     #[must_use]
     pub fn on(self, threads: Threads) -> CandidateJob {
         let values = self.charter.lengths.iter().copied().max().unwrap_or(0);
@@ -35,14 +33,12 @@ impl CandidateJob {
     }
 
     /// Lets the job take its temporary arrays from these, and leave them there for the next.
-    #[doc(hidden)]
     #[must_use]
     pub fn reusing(self, buffers: Buffers) -> CandidateJob {
         CandidateJob { buffers, ..self }
     }
 
     /// The stream of each slot that the job closes, and the number of updates that it reads for it.
-    #[doc(hidden)]
     pub fn updates(&self) -> impl Iterator<Item = (u16, usize)> {
         let read =
             |aggregation: &Aggregation| if self.result.is_empty() { aggregation.parts.len() } else { 0 };
@@ -55,7 +51,6 @@ impl CandidateJob {
     }
 
     /// Reads the blob that the job returns for a spot check. A check is skipped if its blob is gone.
-    #[doc(hidden)]
     pub fn read_sample(&self, read: Read<'_>) -> Option<Vec<u8>> {
         read(&self.sample?).ok()
     }

@@ -307,7 +307,7 @@ impl Schedule {
     }
 
     /// Stops waiting for a client. Updates that it already delivered are kept.
-    pub fn lose(&mut self, rules: &Rules, now: f64, key: PeerKey) -> Outcome {
+    pub(crate) fn lose(&mut self, rules: &Rules, now: f64, key: PeerKey) -> Outcome {
         let Some(client) = self.client_mut(&key) else { return Outcome::of(Branch::Gone) };
         client.lost = true;
         let group = client.group.take();

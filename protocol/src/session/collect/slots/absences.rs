@@ -70,7 +70,7 @@ impl Slots {
     }
 
     /// Whether new slots do not wait for a peer because it caused a timeout.
-    pub fn is_always_late(&self, key: &PeerKey) -> bool {
+    pub(crate) fn is_always_late(&self, key: &PeerKey) -> bool {
         self.stragglers.is_skipped(key)
     }
 
@@ -112,7 +112,7 @@ impl Slots {
 
     /// Records that a peer disconnected. The open slots, and those that open before it announces again,
     /// close without it once all others have announced.
-    pub fn went(&mut self, peer: PeerKey) {
+    pub(crate) fn went(&mut self, peer: PeerKey) {
         if self.gone.len() < MAX_GONE {
             self.gone.insert(peer);
             self.began_anew(peer);
@@ -120,7 +120,7 @@ impl Slots {
     }
 
     /// Records that this peer is back, and saw neither the open slots open nor these peers disconnect.
-    pub fn came_back(&mut self, away: impl Iterator<Item = PeerKey>) {
+    pub(crate) fn came_back(&mut self, away: impl Iterator<Item = PeerKey>) {
         let away: BTreeSet<PeerKey> = away.take(MAX_GONE).collect();
         for open in self.open.values_mut() {
             open.older = true;
@@ -163,7 +163,7 @@ impl Slots {
     }
 
     /// Records that a peer lost its work in progress.
-    pub fn began_anew(&mut self, peer: PeerKey) {
+    pub(crate) fn began_anew(&mut self, peer: PeerKey) {
         if self.behind.len() < MAX_GONE {
             self.behind.insert(peer);
         }

@@ -132,7 +132,7 @@ impl Slots {
     }
 
     /// This voter found something wrong with a contribution: it will not propose it.
-    pub fn reject(&mut self, slot: Slot, member: &PeerKey, reason: String) {
+    pub(crate) fn reject(&mut self, slot: Slot, member: &PeerKey, reason: String) {
         if let Some(entry) = self.open.get_mut(&slot).and_then(|open| open.entries.get_mut(member)) {
             entry.rejected = Some(reason);
         }
@@ -152,7 +152,7 @@ impl Slots {
     }
 
     /// The same for every contribution to a slot.
-    pub fn reject_all(&mut self, slot: Slot, reason: &str) {
+    pub(crate) fn reject_all(&mut self, slot: Slot, reason: &str) {
         for entry in self.open.get_mut(&slot).into_iter().flat_map(|open| open.entries.values_mut()) {
             entry.rejected = Some(reason.into());
         }
@@ -160,7 +160,7 @@ impl Slots {
 
     /// Like `reject`, for a contribution that may not have arrived yet. If this voter is sure, it also
     /// votes against it, until its objection times out.
-    pub fn dispute(&mut self, slot: Slot, member: PeerKey, reason: String, sure: bool) {
+    pub(crate) fn dispute(&mut self, slot: Slot, member: PeerKey, reason: String, sure: bool) {
         self.reject(slot, &member, reason.clone());
         if let Some(open) = self.open.get_mut(&slot).filter(|open| open.drawn.binary_search(&member).is_ok())
         {
@@ -170,7 +170,7 @@ impl Slots {
     }
 
     /// Drops all announcements because they are no longer valid. Their authors announce again.
-    pub fn forget_announcements(&mut self) {
+    pub(crate) fn forget_announcements(&mut self) {
         self.open.values_mut().for_each(|open| open.entries.clear());
         self.early.clear();
     }

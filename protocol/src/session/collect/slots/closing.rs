@@ -40,7 +40,7 @@ pub(super) struct LinkAllowance {
 
 impl LinkAllowance {
     /// `longest` says how many times as long as usual a contribution may be. With `timed` rounds all members have that time.
-    pub fn of(
+    pub(super) fn of(
         ground: Ground<'_>,
         slot: Slot,
         drawn: &[PeerKey],
@@ -102,31 +102,31 @@ impl Slots {
 
     /// Whether this voter may still object to a slot's contributions. After that it defers to the
     /// others: by then, a proposal without the disputed contribution had time to be made and accepted.
-    pub fn may_object(&self, now: Time, ground: Ground<'_>, slot: Slot) -> bool {
+    pub(crate) fn may_object(&self, now: Time, ground: Ground<'_>, slot: Slot) -> bool {
         let open = self.next_to_close(ground).find(|(next, _)| **next == slot);
         open.is_some_and(|(slot, open)| now < self.deadline(*slot, open) + OBJECTION)
     }
 
     /// When this voter objects no longer.
-    pub fn ends_of_objections<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = Time> + 'a {
+    pub(crate) fn ends_of_objections<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = Time> + 'a {
         let disputed = self.next_to_close(ground).filter(|(_, open)| !open.disputed.is_empty());
         disputed.map(|(slot, open)| self.deadline(*slot, open) + OBJECTION)
     }
 
     /// Whether a voter should start the next height. It waits while blobs are still being fetched, since
     /// attempts that fail for lack of them delay the one that could succeed.
-    pub fn wants_height(&self, now: Time, ground: Ground<'_>) -> bool {
+    pub(crate) fn wants_height(&self, now: Time, ground: Ground<'_>) -> bool {
         self.ready(now, ground).next().is_some()
     }
 
     /// When the deadlines pass of the slots that can close next.
-    pub fn deadlines<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = Time> + 'a {
+    pub(crate) fn deadlines<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = Time> + 'a {
         self.next_to_close(ground).map(|(slot, open)| self.deadline(*slot, open)).chain(self.held_until)
     }
 
     /// The closings that a proposer would make now: complete slots whose blobs are all here, and
     /// late ones with what is here.
-    pub fn closable(&self, now: Time, ground: Ground<'_>) -> Vec<Closing> {
+    pub(crate) fn closable(&self, now: Time, ground: Ground<'_>) -> Vec<Closing> {
         let closing = |(slot, open): (&Slot, &OpenSlot)| Closing { slot: *slot, counted: open.proposable() };
         let ready = self.ready(now, ground);
         match ground.charter.manifest.combine.encoding() {

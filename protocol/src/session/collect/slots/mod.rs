@@ -199,12 +199,12 @@ impl Slots {
     }
 
     /// How long this peer itself works on a slot.
-    pub fn set_own_slot_time(&mut self, span: Span) {
+    pub(crate) fn set_own_slot_time(&mut self, span: Span) {
         self.own_slot_time = Some(span);
     }
 
     /// How long it takes after that until `COPIES` others hold a contribution of the usual length.
-    pub fn set_push_time(&mut self, span: Span) {
+    pub(crate) fn set_push_time(&mut self, span: Span) {
         self.push_time = span;
     }
 
@@ -297,7 +297,7 @@ impl Slots {
     }
 
     /// A blob arrived.
-    pub fn blob_stored(&mut self, now: Time, root: &Hash) {
+    pub(crate) fn blob_stored(&mut self, now: Time, root: &Hash) {
         for entry in self.open.values_mut().flat_map(|open| open.entries.values_mut()) {
             if blob_root(&entry.counted.payload) == Some(*root) {
                 entry.held = true;
@@ -307,7 +307,7 @@ impl Slots {
     }
 
     /// A blob that was here cannot be read any more.
-    pub fn blob_lost(&mut self, root: &Hash) {
+    pub(crate) fn blob_lost(&mut self, root: &Hash) {
         for entry in self.open.values_mut().flat_map(|open| open.entries.values_mut()) {
             if blob_root(&entry.counted.payload) == Some(*root) {
                 entry.held = false;
@@ -327,7 +327,7 @@ impl Slots {
     }
 
     /// Notes for which slots nothing is waited for any more.
-    pub fn note_whole(&mut self, now: Time) {
+    pub(crate) fn note_whole(&mut self, now: Time) {
         for open in self.open.values_mut() {
             open.whole = open.is_whole().then(|| open.whole.unwrap_or(now));
         }
@@ -346,7 +346,7 @@ impl Slots {
     }
 
     /// What a member announced for open slots, and before it for slots that are not open yet.
-    pub fn announcements_of(&self, member: &PeerKey) -> Vec<Signed<Announcement>> {
+    pub(crate) fn announcements_of(&self, member: &PeerKey) -> Vec<Signed<Announcement>> {
         let early = self.early.values().filter(|signed| signed.by == *member);
         let entries = self.open.values().filter_map(|open| open.entries.get(member));
         early.chain(entries.map(|entry| &entry.announcement)).cloned().collect()

@@ -64,7 +64,7 @@ impl Training {
     }
 
     /// The slot closed before the contribution was signed, or it may not be signed: try the next.
-    pub fn not_announced(&mut self, slot: Slot) {
+    pub(crate) fn not_announced(&mut self, slot: Slot) {
         let stream = &mut self.shared.streams[usize::from(slot.stream)];
         stream.encoded_at = stream.encoding.take().map_or(self.shared.step, |encoding| encoding.at);
         stream.due = stream.due.max(self.shared.step);
@@ -77,7 +77,7 @@ impl Training {
     }
 
     /// Whether a contribution waits for its block.
-    pub fn is_in_flight(&self) -> bool {
+    pub(crate) fn is_in_flight(&self) -> bool {
         self.shared.streams.iter().any(|stream| !stream.in_flight.is_empty() || stream.encoding.is_some())
     }
 }

@@ -100,7 +100,7 @@ impl Training {
     }
 
     /// The current batch.
-    pub fn batch_mut(&mut self) -> Option<&mut Batch> {
+    pub(crate) fn batch_mut(&mut self) -> Option<&mut Batch> {
         if let Schedule::Batches(batches) = &mut self.schedule {
             batches.current.as_deref_mut()
         } else {
@@ -109,7 +109,7 @@ impl Training {
     }
 
     /// A slot opened.
-    pub fn begin_batch(&mut self, batch: Batch) {
+    pub(crate) fn begin_batch(&mut self, batch: Batch) {
         if let Schedule::Batches(batches) = &mut self.schedule {
             (batches.current, self.shared.reset) = (Some(Box::new(batch)), true);
         }
@@ -121,7 +121,7 @@ impl Training {
     }
 
     /// Records the duration of a batch of `steps` steps.
-    pub fn batch_took(&mut self, steps: u32, span: Span) {
+    pub(crate) fn batch_took(&mut self, steps: u32, span: Span) {
         self.shared.measure(steps, span);
     }
 
@@ -138,7 +138,7 @@ impl Training {
 
     /// The contribution to the current batch, and the work that it represents. The samples of unlisted
     /// steps are used up too, so that leases do not fragment.
-    pub fn batch_contribution(&self) -> Option<(Slot, Vec<u8>, ClaimedWork)> {
+    pub(crate) fn batch_contribution(&self) -> Option<(Slot, Vec<u8>, ClaimedWork)> {
         let Schedule::Batches(Batches { current: Some(batch), max_steps, .. }) = &self.schedule else {
             return None;
         };

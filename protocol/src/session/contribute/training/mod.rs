@@ -128,7 +128,7 @@ impl Training {
 
     /// Adopts `state` without history: at the start, after a snapshot, after joining. What was in flight may
     /// have been counted on the way, so the residual is unknown.
-    pub fn align(&mut self, state: &State) {
+    pub(crate) fn align(&mut self, state: &State) {
         self.shared.adopt(&state.control);
         self.compare_speeds(&state.control);
         self.shared.forget = true;
@@ -136,7 +136,7 @@ impl Training {
     }
 
     /// Drops all uncounted work, and begins again from the outer parameters.
-    pub fn start_over(&mut self, state: &State) {
+    pub(crate) fn start_over(&mut self, state: &State) {
         self.shared.start_over(state);
         if let Schedule::Co2(co2) = &mut self.schedule {
             co2.drop_work();
@@ -172,7 +172,7 @@ impl Training {
     }
 
     /// Takes over a contribution that was signed before a restart and not decided yet.
-    pub fn restore_announced(&mut self, slot: Slot, work: ClaimedWork) {
+    pub(crate) fn restore_announced(&mut self, slot: Slot, work: ClaimedWork) {
         self.shared.restore_announced(slot, work);
         if let Schedule::Co2(co2) = &mut self.schedule {
             // The checkpoint may hold the same work.

@@ -259,12 +259,12 @@ impl Training {
     }
 
     /// Whether this peer is selected for an open slot.
-    pub fn is_drawn(&self) -> bool {
+    pub(crate) fn is_drawn(&self) -> bool {
         !self.shared.drawn.is_empty()
     }
 
     /// Sets this site's number of rows, which may determine the weight of its updates.
-    pub fn declare(&mut self, rows: u32) {
+    pub(crate) fn declare(&mut self, rows: u32) {
         self.shared.rows = rows;
     }
 
@@ -274,7 +274,7 @@ impl Training {
     }
 
     /// Records that this peer is back in a session that ran without it.
-    pub fn come_back(&mut self) {
+    pub(crate) fn come_back(&mut self) {
         self.shared.adrift = true;
     }
 
@@ -295,7 +295,7 @@ impl Training {
     /// Stops or resumes computing at the user's command.
     ///
     /// Training that stopped itself begins again from the outer parameters: theta is not to be trusted.
-    pub fn set_paused(&mut self, paused: bool, state: &State) {
+    pub(crate) fn set_paused(&mut self, paused: bool, state: &State) {
         self.shared.paused_by_user = paused;
         if !paused && self.shared.stopped.take().is_some() {
             self.start_over(state);

@@ -180,7 +180,7 @@ impl Batch {
     }
 
     /// The next member whose samples this peer audits before its next step.
-    pub fn next_audit(&mut self) -> Option<(u32, PeerKey)> {
+    pub(crate) fn next_audit(&mut self) -> Option<(u32, PeerKey)> {
         self.audits.take()
     }
 
@@ -202,17 +202,17 @@ impl Batch {
     }
 
     /// Theta went back to the outer parameters.
-    pub fn was_reset(&mut self) {
+    pub(crate) fn was_reset(&mut self) {
         self.audits.moved();
     }
 
     /// Another peer has become the sequencer. Other members may have lists that this one lacks.
-    pub fn orderer_changed(&mut self) {
+    pub(crate) fn orderer_changed(&mut self) {
         self.audits.end(self.method.staleness + 1);
     }
 
     /// Whether theta in a step follows from what is certified, whatever was listed.
-    pub fn is_certain(&self, step: u32) -> bool {
+    pub(crate) fn is_certain(&self, step: u32) -> bool {
         step <= self.method.staleness
     }
 
@@ -292,7 +292,7 @@ impl Batch {
     }
 
     /// What `steps` steps of a member's contribution are, if the lists are right.
-    pub fn log_of(&self, member: &PeerKey, steps: u32) -> Option<Log> {
+    pub(crate) fn log_of(&self, member: &PeerKey, steps: u32) -> Option<Log> {
         let position = self.drawn.binary_search(member).ok()?;
         let mut left = steps;
         let log = self.log_where(position, |_, _| {

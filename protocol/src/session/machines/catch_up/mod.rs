@@ -102,7 +102,7 @@ struct Pending {
 
 impl CatchUp {
     /// Records a peer's announced head. Returns whether it has advanced.
-    pub fn told_head(&mut self, peer: PeerKey, height: Height) -> bool {
+    pub(crate) fn told_head(&mut self, peer: PeerKey, height: Height) -> bool {
         let Some(known) = self.head_of(peer) else { return false };
         let news = height > known.announced;
         known.announced = known.announced.max(height);
@@ -135,14 +135,14 @@ impl CatchUp {
     }
 
     /// A peer passed on what others made at this height; it may not have applied it.
-    pub fn passed_on(&mut self, peer: PeerKey, height: Height) {
+    pub(crate) fn passed_on(&mut self, peer: PeerKey, height: Height) {
         let Some(known) = self.head_of(peer) else { return };
         known.passed_on = known.passed_on.max(height);
         self.highest = self.highest.max(height);
     }
 
     /// The peers that claim to be at `height` or beyond.
-    pub fn who_has(&self, height: Height) -> impl Iterator<Item = PeerKey> {
+    pub(crate) fn who_has(&self, height: Height) -> impl Iterator<Item = PeerKey> {
         self.heads.iter().filter(move |(_, head)| head.announced >= height).map(|(peer, _)| *peer)
     }
 
@@ -154,7 +154,7 @@ impl CatchUp {
     }
 
     /// The request to a peer is lost.
-    pub fn will_not_answer(&mut self, peer: &PeerKey) {
+    pub(crate) fn will_not_answer(&mut self, peer: &PeerKey) {
         self.asked.take_if(|(ask, _)| ask.of() == *peer);
     }
 
@@ -165,7 +165,7 @@ impl CatchUp {
     }
 
     /// Whether blocks are of no use, because the state that they would be applied to is wrong.
-    pub fn only_snapshots(&mut self, only: bool) {
+    pub(crate) fn only_snapshots(&mut self, only: bool) {
         self.snapshots_only = only;
     }
 
@@ -181,12 +181,13 @@ impl CatchUp {
     }
 
     /// The highest head announced by a peer that has not failed to prove it.
-    pub fn credible(&self) -> Height {
+    #[cfg(test)]
+    pub(crate) fn credible(&self) -> Height {
         self.credible_to(|_| true)
     }
 
     /// The same, if only some peers are listened to.
-    pub fn credible_to(&self, is_heard: impl Fn(&PeerKey) -> bool) -> Height {
+    pub(crate) fn credible_to(&self, is_heard: impl Fn(&PeerKey) -> bool) -> Height {
         let heard = self
             .heads
             .iter()
@@ -205,17 +206,17 @@ impl CatchUp {
     }
 
     /// The next block to apply.
-    pub fn next_block(&self, head: Height) -> Option<&CertifiedBlock> {
+    pub(crate) fn next_block(&self, head: Height) -> Option<&CertifiedBlock> {
         self.queued.get(&(head + 1))
     }
 
     /// Drops a queued block that turned out not to apply, and everything up to `head`.
-    pub fn drop_block(&mut self, height: Height) {
+    pub(crate) fn drop_block(&mut self, height: Height) {
         self.queued.remove(&height);
     }
 
     /// The head moved.
-    pub fn advanced(&mut self, head: Height) {
+    pub(crate) fn advanced(&mut self, head: Height) {
         (self.blocks_only, self.blobs_gone) = (false, false);
         self.expected = None;
         self.heads
@@ -234,7 +235,7 @@ impl CatchUp {
 
     /// `from` sent useful blocks. Useless ones do not count as an answer, and another peer is asked
     /// later.
-    pub fn answered_blocks(&mut self, from: PeerKey) {
+    pub(crate) fn answered_blocks(&mut self, from: PeerKey) {
         let asked = |(ask, _): &mut (Ask, Time)| matches!(ask, Ask::Blocks { of, .. } if *of == from);
         self.asked.take_if(asked);
         self.heads.entry(from).and_modify(|known| known.useless_requests = 0);
@@ -268,13 +269,13 @@ impl CatchUp {
     }
 
     /// Whether `from` was asked for a snapshot, and answers now. One snapshot at a time.
-    pub fn answers_snapshot(&self, from: PeerKey) -> bool {
+    pub(crate) fn answers_snapshot(&self, from: PeerKey) -> bool {
         let asked = self.asked.is_some_and(|(ask, _)| ask == Ask::Snapshot { of: from });
         asked && self.snapshot.is_none()
     }
 
     /// The peer has no useful snapshot. Blocks are used instead, or another peer is asked later.
-    pub fn no_snapshot(&mut self) {
+    pub(crate) fn no_snapshot(&mut self) {
         self.blocks_only = true;
         if !self.snapshots_only {
             self.asked = None;
@@ -282,12 +283,12 @@ impl CatchUp {
     }
 
     /// The answer leads a part of the way: the next question follows at once.
-    pub fn ask_again(&mut self) {
+    pub(crate) fn ask_again(&mut self) {
         self.asked = None;
     }
 
     /// Whether blocks do not help: what they would be applied with is gone.
-    pub fn needs_snapshot(&self) -> bool {
+    pub(crate) fn needs_snapshot(&self) -> bool {
         self.blobs_gone
     }
 
@@ -328,7 +329,7 @@ impl CatchUp {
 
     /// A blob of the next block cannot be fetched. If the others may have forgotten it, as they do once
     /// two snapshots are newer, only a snapshot helps. (A session's last block has one, too.)
-    pub fn blob_failed(&mut self, head: Height, snapshot_every: u32) {
+    pub(crate) fn blob_failed(&mut self, head: Height, snapshot_every: u32) {
         let every = u64::from(snapshot_every.max(1));
         let next = (head / every + 1) * every;
         if self.target() > next {
@@ -338,7 +339,7 @@ impl CatchUp {
 
     /// A page of the pending snapshot could not be fetched. After repeated failures the snapshot is
     /// abandoned.
-    pub fn page_failed(&mut self, root: &Hash) {
+    pub(crate) fn page_failed(&mut self, root: &Hash) {
         let Some(pending) = self.snapshot.as_mut().filter(|pending| pending.missing.contains(root)) else {
             return;
         };
@@ -354,7 +355,7 @@ impl CatchUp {
     }
 
     /// Takes up a snapshot that was checked, with the number of values of each page. Returns the pages to fetch.
-    pub fn begin_snapshot(&mut self, offer: SnapshotOffer, sizes: Vec<usize>) -> Vec<Hash> {
+    pub(crate) fn begin_snapshot(&mut self, offer: SnapshotOffer, sizes: Vec<usize>) -> Vec<Hash> {
         let missing: BTreeSet<Hash> = offer.pages.iter().copied().collect();
         let pages = missing.iter().copied().collect();
         self.snapshot = Some(Pending { offer, sizes, missing, failures: 0 });
@@ -363,7 +364,7 @@ impl CatchUp {
     }
 
     /// A blob arrived. Returns the complete offer once its last page is here.
-    pub fn page_stored(&mut self, root: &Hash) -> Option<SnapshotOffer> {
+    pub(crate) fn page_stored(&mut self, root: &Hash) -> Option<SnapshotOffer> {
         let pending = self.snapshot.as_mut()?;
         let was_missing = pending.missing.remove(root);
         (was_missing && pending.missing.is_empty()).then(|| pending.offer.clone())
@@ -377,12 +378,12 @@ impl CatchUp {
     }
 
     /// Whether `root` is a page that is being fetched.
-    pub fn wants_page(&self, root: &Hash) -> bool {
+    pub(crate) fn wants_page(&self, root: &Hash) -> bool {
         self.snapshot.as_ref().is_some_and(|pending| pending.missing.contains(root))
     }
 
     /// Position of a page of the pending snapshot in digest order, and its length in bytes.
-    pub fn page_place(&self, root: &Hash) -> Option<(usize, u64)> {
+    pub(crate) fn page_place(&self, root: &Hash) -> Option<(usize, u64)> {
         let pending = self.snapshot.as_ref()?;
         let index = pending.offer.pages.iter().position(|page| page == root)?;
         Some((index, *pending.sizes.get(index)? as u64 * 4))
@@ -395,7 +396,7 @@ impl CatchUp {
     }
 
     /// Ends the pending snapshot, which is in place now or of no use.
-    pub fn take_snapshot(&mut self) -> Option<SnapshotOffer> {
+    pub(crate) fn take_snapshot(&mut self) -> Option<SnapshotOffer> {
         self.snapshot.take().map(|pending| pending.offer)
     }
 }
@@ -414,4 +415,5 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use snapshot::{AssembleJob, OfferError, certifiers, check_offer};
+pub use snapshot::AssembleJob;
+pub(crate) use snapshot::{OfferError, certifiers, check_offer};

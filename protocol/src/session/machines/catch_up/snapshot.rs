@@ -13,7 +13,7 @@ use crate::session::message::SnapshotOffer;
 
 /// Why a snapshot offer is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OfferError {
+pub(crate) enum OfferError {
     /// It is not newer than the state at hand.
     #[error("the snapshot is at height {0}, which is not newer than this peer's state")]
     NotNewer(Height),
@@ -33,7 +33,7 @@ pub enum OfferError {
 
 /// Checks an offer against the charter; `head` is this peer's height. `sitting`, the latest verified
 /// committee, is advanced by the offer's blocks even if they do not reach the snapshot.
-pub fn check_offer(
+pub(crate) fn check_offer(
     charter: &Charter,
     sitting: &mut Sitting,
     head: Height,
@@ -68,7 +68,7 @@ pub fn check_offer(
 }
 
 /// The voters that signed the block of a checked offer. `seats` is the committee that its blocks led to.
-pub fn certifiers<'a>(offer: &'a SnapshotOffer, seats: &'a [PeerKey]) -> &'a [PeerKey] {
+pub(crate) fn certifiers<'a>(offer: &'a SnapshotOffer, seats: &'a [PeerKey]) -> &'a [PeerKey] {
     let height = offer.block.block.height;
     let before =
         offer.seatings.iter().map(|certified| &certified.block).filter(|block| block.height < height);

@@ -17,7 +17,7 @@ use crate::session::message::Message;
 
 impl Instance {
     /// Handles a vote for this height.
-    pub fn vote(&mut self, now: Time, vote: Signed<Vote>) {
+    pub(super) fn vote(&mut self, now: Time, vote: Signed<Vote>) {
         let Some(seat) = self.tally.seat_of(&vote.by) else { return };
         let judgement = self.tally.judge(seat, &vote.content, self.attempt(), self.proof_attempt());
         match &judgement {
@@ -57,7 +57,7 @@ impl Instance {
     }
 
     /// Gives a verified vote to the driver.
-    pub fn accept_vote(&mut self, now: Time, seat: usize, vote: Signed<Vote>) {
+    pub(crate) fn accept_vote(&mut self, now: Time, seat: usize, vote: Signed<Vote>) {
         self.enter(now);
         self.log(WalRecord::Vote(vote.clone()));
         let input = Input::Vote(driver_vote(&vote));
@@ -66,7 +66,7 @@ impl Instance {
     }
 
     /// Gives the driver what was beyond the window and is within it now.
-    pub fn release(&mut self, now: Time) {
+    pub(super) fn release(&mut self, now: Time) {
         while let Some((seat, vote)) = self.tally.unpark(self.attempt()) {
             let proof = self.proof_attempt();
             let judgement = self.tally.judge(seat, &vote.content, self.attempt(), proof);
@@ -77,7 +77,7 @@ impl Instance {
     }
 
     /// Handles a proposal for this height, with the body of its block.
-    pub fn proposal(&mut self, now: Time, proposal: Signed<Proposal>, block: Block) {
+    pub(super) fn proposal(&mut self, now: Time, proposal: Signed<Proposal>, block: Block) {
         let content = &proposal.content;
         let attempt = content.attempt;
         let window = self.attempt().saturating_sub(PAST_PROPOSALS)..=self.tally.ceiling(self.attempt());
@@ -129,7 +129,7 @@ impl Instance {
     }
 
     /// The session's answer to `CheckBlock`.
-    pub fn validity(&mut self, now: Time, block: Hash, valid: bool) {
+    pub(crate) fn validity(&mut self, now: Time, block: Hash, valid: bool) {
         if self.decided || !self.proposals.answer(block, valid) {
             return;
         }
@@ -142,7 +142,7 @@ impl Instance {
     }
 
     /// Gives the proposal of `attempt` to the driver, once.
-    pub fn feed_proposal(&mut self, now: Time, attempt: Attempt, valid: bool) {
+    pub(crate) fn feed_proposal(&mut self, now: Time, attempt: Attempt, valid: bool) {
         let Some(proposal) = self.proposals.get(attempt).cloned() else { return };
         self.proposals.mark_fed(attempt);
         if self.me.is_some() && !self.replaying {
@@ -154,7 +154,7 @@ impl Instance {
     }
 
     /// The session's answer to `NeedBlock`. One that comes late serves a later attempt of ours.
-    pub fn value(&mut self, now: Time, attempt: Attempt, block: Block) {
+    pub(super) fn value(&mut self, now: Time, attempt: Attempt, block: Block) {
         let Some(wanted) = self.wanted.filter(|wanted| attempt <= *wanted) else { return };
         let usable = self.fits(&block) && limits::check_block("own block", &block).is_ok();
         if self.voice.is_none() || !usable {
@@ -165,7 +165,7 @@ impl Instance {
     }
 
     /// Proposes a block that we evaluated ourselves.
-    pub fn propose(&mut self, now: Time, attempt: Attempt, hash: Hash, block: Block) {
+    pub(crate) fn propose(&mut self, now: Time, attempt: Attempt, hash: Hash, block: Block) {
         self.wanted = None;
         self.proposals.keep(hash, block, Verdict::Valid);
         self.feed(now, [Input::ProposeValue(Round::new(attempt), hash)]);
@@ -176,7 +176,7 @@ impl Instance {
     }
 
     /// A verified vote of our own key that is not ours silences us for this height.
-    pub fn notice_own_key(&mut self, vote: &Signed<Vote>) {
+    pub(crate) fn notice_own_key(&mut self, vote: &Signed<Vote>) {
         if self.me == Some(vote.by) && self.adopts {
             let latest = self.own.votes.entry(vote.content.step).or_insert_with(|| vote.clone());
             if latest.content.attempt < vote.content.attempt {
@@ -191,7 +191,7 @@ impl Instance {
     }
 
     /// The same for a proposal.
-    pub fn notice_own_proposal(&mut self, proposal: &Signed<Proposal>) {
+    pub(crate) fn notice_own_proposal(&mut self, proposal: &Signed<Proposal>) {
         if self.me == Some(proposal.by) && self.adopts {
             let attempt = |own: &Signed<Proposal>| own.content.attempt;
             if self.own.proposal.as_ref().is_none_or(|own| attempt(own) < attempt(proposal)) {

@@ -64,7 +64,7 @@ pub(super) struct Offer {
 
 impl Offer {
     /// The statement that its author signs.
-    pub fn statement(&self) -> Proposal {
+    pub(super) fn statement(&self) -> Proposal {
         Proposal {
             height: self.height.0,
             attempt: attempt_of(self.round),
@@ -112,7 +112,7 @@ pub(super) struct Ballot {
 
 impl Ballot {
     /// The statement that its author signs.
-    pub fn statement(&self) -> Vote {
+    pub(super) fn statement(&self) -> Vote {
         let block = match self.value {
             NilOrVal::Nil => None,
             NilOrVal::Val(block) => Some(block),
@@ -187,7 +187,7 @@ pub(super) struct Voters(Vec<Voter>);
 
 impl Voters {
     /// The voters with these keys.
-    pub fn new(keys: &[PeerKey]) -> Voters {
+    pub(super) fn new(keys: &[PeerKey]) -> Voters {
         let mut keys = keys.to_vec();
         keys.sort_unstable();
         keys.dedup();

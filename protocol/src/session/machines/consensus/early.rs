@@ -33,7 +33,7 @@ pub(super) struct Released {
 
 impl Early {
     /// Keeps a proposal.
-    pub fn keep_proposal(&mut self, proposal: Signed<Proposal>, block: Block) {
+    pub(crate) fn keep_proposal(&mut self, proposal: Signed<Proposal>, block: Block) {
         if limits::check_block("proposal", &block).is_err() {
             return;
         }
@@ -43,14 +43,14 @@ impl Early {
     }
 
     /// Keeps a vote.
-    pub fn keep_vote(&mut self, vote: Signed<Vote>) {
+    pub(crate) fn keep_vote(&mut self, vote: Signed<Vote>) {
         if let Some(kept) = self.of(vote.by) {
             kept.votes.insert(vote.content.step, vote);
         }
     }
 
     /// Empties the buffer and returns what is of `height`.
-    pub fn take(&mut self, height: Height) -> Released {
+    pub(super) fn take(&mut self, height: Height) -> Released {
         let mut released = Released::default();
         for kept in std::mem::take(&mut self.kept).into_values() {
             released.proposals.extend(kept.proposal.filter(|(p, _)| p.content.height == height));
@@ -59,13 +59,13 @@ impl Early {
         released
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(super) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "voters heard early", self.kept.len(), MAX_SEATS);
     }
 
     /// Proposals and votes kept, for tests of the bounds.
     #[cfg(test)]
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.kept.values().map(|kept| kept.votes.len() + usize::from(kept.proposal.is_some())).sum()
     }
 

@@ -58,7 +58,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub fn new(
+    pub(super) fn new(
         now: Time,
         setting: Setting,
         signer: Option<&Signer>,
@@ -96,17 +96,17 @@ impl Instance {
     }
 
     /// The current attempt; 0 before the height is entered.
-    pub fn attempt(&self) -> Attempt {
+    pub(super) fn attempt(&self) -> Attempt {
         attempt_of(self.driver.round())
     }
 
     /// Who proposes in `attempt`.
-    pub fn proposer(&self, attempt: Attempt) -> PeerKey {
+    pub(crate) fn proposer(&self, attempt: Attempt) -> PeerKey {
         self.seats.keys[self.seats.proposer_seat(self.height, attempt)]
     }
 
     /// A seat's latest statements.
-    pub fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
+    pub(crate) fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
         let Some(seat) = self.tally.seat_of(key) else { return Vec::new() };
         let votes = self.tally.last_votes(seat).map(|vote| Message::Vote(vote.clone()));
         let proposal = self.proposals.last_of(key).and_then(|proposal| {
@@ -117,7 +117,7 @@ impl Instance {
     }
 
     /// Starts the first attempt, once.
-    pub fn enter(&mut self, now: Time) {
+    pub(super) fn enter(&mut self, now: Time) {
         if self.entered || self.decided {
             return;
         }
@@ -128,7 +128,7 @@ impl Instance {
     }
 
     /// Runs the timers that are due. Those set meanwhile wait for the next call.
-    pub fn timeout(&mut self, now: Time) {
+    pub(super) fn timeout(&mut self, now: Time) {
         for (timer, attempt) in self.timers.take_due(now) {
             // The driver has no use for one whose step is over, so the log needs none either.
             let awaited = match timer {
@@ -147,7 +147,7 @@ impl Instance {
 
     /// Lets the propose timer expire early, and the precommit timer once a quorum has precommitted nil, after which the attempt
     /// cannot decide. Safety does not depend on the length of either.
-    pub fn pass_over_proposer(&mut self, now: Time) {
+    pub(crate) fn pass_over_proposer(&mut self, now: Time) {
         let attempt = self.attempt();
         if !self.decided && self.driver.step_is_propose() && self.proposals.get(attempt).is_none() {
             self.timers.forget(Timer::Propose, attempt);
@@ -161,7 +161,7 @@ impl Instance {
     }
 
     /// Notifies the driver that a timer expired.
-    pub fn run_out(&mut self, now: Time, timer: Timer, attempt: Attempt) {
+    pub(crate) fn run_out(&mut self, now: Time, timer: Timer, attempt: Attempt) {
         self.log(WalRecord::Timeout { height: self.height, attempt, timer });
         let kind = match timer {
             Timer::Propose => TimeoutKind::Propose,
@@ -173,14 +173,14 @@ impl Instance {
     }
 
     /// Appends an outside input to the log. Observers sign nothing, so they need none.
-    pub fn log(&mut self, record: WalRecord) {
+    pub(super) fn log(&mut self, record: WalRecord) {
         if self.me.is_some() && !self.replaying {
             self.turn.records.push(record);
         }
     }
 
     /// Gives inputs to the driver, and back to it what follows from them.
-    pub fn feed(&mut self, now: Time, inputs: impl IntoIterator<Item = Input<Rules>>) {
+    pub(super) fn feed(&mut self, now: Time, inputs: impl IntoIterator<Item = Input<Rules>>) {
         let before = self.attempt();
         let mut queue: VecDeque<Input<Rules>> = inputs.into_iter().collect();
         while let Some(input) = queue.pop_front() {
@@ -226,7 +226,7 @@ impl Instance {
     }
 
     /// Asks the session for a block, if one is wanted and may be proposed.
-    pub fn ask_for_block(&mut self) {
+    pub(crate) fn ask_for_block(&mut self) {
         if let (Some(attempt), true, false) = (self.wanted, self.voice.is_some(), self.replaying) {
             self.turn.rest.push(ConsensusOutput::NeedBlock { height: self.height, attempt });
         }
@@ -249,7 +249,7 @@ impl Instance {
     }
 
     /// A proposal for the driver, with the prevotes behind it if the driver dropped them already.
-    pub fn driver_inputs(&self, proposal: &Signed<Proposal>, validity: Validity) -> Vec<Input<Rules>> {
+    pub(crate) fn driver_inputs(&self, proposal: &Signed<Proposal>, validity: Validity) -> Vec<Input<Rules>> {
         let mut inputs = vec![Input::Proposal(driver_proposal(proposal), validity)];
         if let Some(valid) = proposal.content.valid_attempt.filter(|valid| *valid < self.vote_floor()) {
             let proof = self.tally.prevotes(valid, proposal.content.block);
@@ -259,24 +259,24 @@ impl Instance {
     }
 
     /// The lowest attempt whose votes the driver still has.
-    pub fn vote_floor(&self) -> Attempt {
+    pub(crate) fn vote_floor(&self) -> Attempt {
         self.attempt().saturating_sub(PAST_ATTEMPTS)
     }
 
     /// The old attempt whose prevotes the current proposal rests on.
-    pub fn proof_attempt(&self) -> Option<Attempt> {
+    pub(crate) fn proof_attempt(&self) -> Option<Attempt> {
         self.proposals.get(self.attempt()).and_then(|proposal| proposal.content.valid_attempt)
     }
 
     /// Whether a block could follow the parent at all.
-    pub fn fits(&self, block: &Block) -> bool {
+    pub(super) fn fits(&self, block: &Block) -> bool {
         block.height == self.height
             && block.generation == self.scope.generation
             && block.parent == self.parent
     }
 
     /// Drops what past attempts left behind.
-    pub fn prune(&mut self) {
+    pub(super) fn prune(&mut self) {
         let floor = self.vote_floor();
         let state = self.driver.round_state();
         let held: Vec<Hash> = state.valid.iter().chain(&state.locked).map(|held| held.value).collect();
@@ -289,7 +289,7 @@ impl Instance {
     }
 
     /// Ends the handling of one input.
-    pub fn close(&mut self, outputs: &mut VecDeque<ConsensusOutput>) {
+    pub(super) fn close(&mut self, outputs: &mut VecDeque<ConsensusOutput>) {
         if self.seats.keys.len() == 1 {
             // There are no other voters, so nothing needs to be durable before the certificate is.
             self.turn.sends.clear();

@@ -27,38 +27,29 @@
 //!
 //! # Bounds
 //!
-//! Votes of [`PAST_ATTEMPTS`] behind and [`FUTURE_ATTEMPTS`] ahead, proposals and bodies of 8 behind,
+//! Votes of `PAST_ATTEMPTS` behind and `FUTURE_ATTEMPTS` ahead, proposals and bodies of 8 behind,
 //! one message per kind and key of the next height. Per seat 256 signature checks at once and 100 a
 //! second: an attacker that floods in a seat's name can crowd that seat out for as long as it lasts, so
 //! the caller limits each sender first. The log of a height grows by at most a few kilobytes per
 //! attempt, and by each valid block once.
 
-#[allow(unreachable_pub)]
 mod admission;
-#[allow(unreachable_pub)]
 mod context;
-#[allow(unreachable_pub)]
 mod early;
-#[allow(unreachable_pub)]
 mod instance;
-#[allow(unreachable_pub)]
 mod output;
-#[allow(unreachable_pub)]
 mod own;
-#[allow(unreachable_pub)]
 mod proposals;
-#[allow(unreachable_pub)]
 mod replay;
 mod seats;
-#[allow(unreachable_pub)]
 mod tally;
-#[allow(unreachable_pub)]
 mod timers;
 mod wal;
 
 pub use output::ConsensusOutput;
 pub use seats::Seats;
-pub use tally::{EVIDENCE_PER_SEAT, FUTURE_ATTEMPTS, MAX_ATTEMPT, PAST_ATTEMPTS};
+#[cfg(test)]
+use tally::{EVIDENCE_PER_SEAT, FUTURE_ATTEMPTS, MAX_ATTEMPT, PAST_ATTEMPTS};
 pub use timers::Timeouts;
 pub use wal::{ReplayError, StatementKind, Timer, WalRecord};
 
@@ -110,7 +101,14 @@ impl Consensus {
 
     /// Prepares a height; no timer runs before it is entered. The former height's state goes,
     /// decided or not. Seats that are not usable make a height at which nothing happens.
-    pub fn start_height(&mut self, now: Time, height: Height, generation: u32, parent: Hash, seats: Seats) {
+    pub(crate) fn start_height(
+        &mut self,
+        now: Time,
+        height: Height,
+        generation: u32,
+        parent: Hash,
+        seats: Seats,
+    ) {
         self.height = height;
         let early = self.early.take(height);
         self.instance = None;
@@ -138,7 +136,7 @@ impl Consensus {
     /// Makes this peer adopt unknown statements by its own key at this height, so that it does not
     /// contradict them; otherwise they silence it. Call it right after `start_height`. Adopted
     /// statements are resent like all others, since a voter may have missed them.
-    pub fn adopt_own(&mut self, now: Time) {
+    pub(crate) fn adopt_own(&mut self, now: Time) {
         if let Some(instance) = &mut self.instance {
             instance.adopts = true;
             instance.timers.restart_resend(now, &instance.timeouts);
@@ -151,7 +149,7 @@ impl Consensus {
     }
 
     /// Handles a proposal or a vote from any source. Other messages are ignored.
-    pub fn take_in(&mut self, now: Time, statement: Message) {
+    pub(crate) fn take_in(&mut self, now: Time, statement: Message) {
         match statement {
             Message::Propose { proposal, block } => self.proposal_received(now, proposal, block),
             Message::Vote(vote) => self.vote_received(now, vote),
@@ -160,7 +158,7 @@ impl Consensus {
     }
 
     /// A proposal with its block's body, from anywhere.
-    pub fn proposal_received(&mut self, now: Time, proposal: Signed<Proposal>, block: Block) {
+    pub(crate) fn proposal_received(&mut self, now: Time, proposal: Signed<Proposal>, block: Block) {
         if self.is_early(proposal.content.height, &proposal.by) {
             self.early.keep_proposal(proposal, block);
         } else if proposal.content.height == self.height {
@@ -169,7 +167,7 @@ impl Consensus {
     }
 
     /// A vote, from anywhere.
-    pub fn vote_received(&mut self, now: Time, vote: Signed<Vote>) {
+    pub(crate) fn vote_received(&mut self, now: Time, vote: Signed<Vote>) {
         if self.is_early(vote.content.height, &vote.by) {
             self.early.keep_vote(vote);
         } else if vote.content.height == self.height {
@@ -179,7 +177,7 @@ impl Consensus {
 
     /// The answer to `NeedBlock`: a block that the session evaluated itself, digest and all.
     /// Ignored if nothing is wanted any more.
-    pub fn value_ready(&mut self, now: Time, height: Height, attempt: Attempt, block: Block) {
+    pub(crate) fn value_ready(&mut self, now: Time, height: Height, attempt: Attempt, block: Block) {
         if height == self.height {
             self.step(|instance| instance.value(now, attempt, block));
         }
@@ -187,7 +185,7 @@ impl Consensus {
 
     /// The answer to `CheckBlock`. "Valid" holds for later proposals of the same block; after
     /// "invalid" the question is asked again if the block is proposed again.
-    pub fn validity(&mut self, now: Time, block: Hash, valid: bool) {
+    pub(crate) fn validity(&mut self, now: Time, block: Hash, valid: bool) {
         self.step(|instance| instance.validity(now, block, valid));
     }
 
@@ -212,7 +210,7 @@ impl Consensus {
     }
 
     /// The measured time of fetching and aggregating, for propose timers set from now on.
-    pub fn set_propose_extra(&mut self, extra: Span) {
+    pub(crate) fn set_propose_extra(&mut self, extra: Span) {
         self.extra = extra;
         if let Some(instance) = &mut self.instance {
             instance.extra = extra;
@@ -230,32 +228,34 @@ impl Consensus {
     }
 
     /// Whether the height's timers run, or ran until it was decided.
-    pub fn is_entered(&self) -> bool {
+    pub(crate) fn is_entered(&self) -> bool {
         self.instance.as_ref().is_some_and(|instance| instance.entered)
     }
 
     /// Whether this height is decided.
+    #[cfg(test)]
     pub fn is_decided(&self) -> bool {
         self.instance.as_ref().is_some_and(|instance| instance.decided)
     }
 
     /// Whether this peer makes statements at this height.
-    pub fn is_voting(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_voting(&self) -> bool {
         self.instance.as_ref().is_some_and(|instance| instance.voice.is_some())
     }
 
     /// A seat's latest statements at this height: the votes and proposal of its highest attempt.
-    pub fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
+    pub(crate) fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
         self.instance.as_ref().map_or_else(Vec::new, |instance| instance.statements_of(key))
     }
 
     /// This peer's last precommit at this height.
-    pub fn own_precommit(&self) -> Option<&Signed<Vote>> {
+    pub(crate) fn own_precommit(&self) -> Option<&Signed<Vote>> {
         self.instance.as_ref()?.own.votes.get(&Step::Precommit)
     }
 
     /// Who proposes in `attempt` of this height.
-    pub fn proposer(&self, attempt: Attempt) -> Option<PeerKey> {
+    pub(crate) fn proposer(&self, attempt: Attempt) -> Option<PeerKey> {
         self.instance.as_ref().map(|instance| instance.proposer(attempt))
     }
 

@@ -68,7 +68,7 @@ pub(super) struct Turn {
 
 impl Turn {
     /// Moves everything into the queue: the log, then what leaves, then the rest.
-    pub fn close(&mut self, outputs: &mut VecDeque<ConsensusOutput>) {
+    pub(super) fn close(&mut self, outputs: &mut VecDeque<ConsensusOutput>) {
         let turn = std::mem::take(self);
         let last = turn.records.len();
         for (index, record) in turn.records.into_iter().enumerate() {

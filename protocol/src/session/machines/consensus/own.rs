@@ -32,12 +32,12 @@ pub(super) struct Own {
 
 impl Own {
     /// The highest attempt of a vote; 0 without any.
-    pub fn last_attempt(&self) -> Attempt {
+    pub(crate) fn last_attempt(&self) -> Attempt {
         self.votes.values().map(|vote| vote.content.attempt).max().unwrap_or(0)
     }
 
     /// A logged statement that the replay did not lead to.
-    pub fn unexplained(&self) -> Option<ReplayError> {
+    pub(crate) fn unexplained(&self) -> Option<ReplayError> {
         let proposal = self.logged_proposals.keys().map(|attempt| (*attempt, StatementKind::Proposal));
         let votes = self.logged_votes.keys().map(|(attempt, step)| (*attempt, (*step).into()));
         proposal.chain(votes).next().map(|(attempt, kind)| ReplayError::Unexplained { attempt, kind })

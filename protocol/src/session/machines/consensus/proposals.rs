@@ -46,35 +46,35 @@ pub(super) struct Proposals {
 
 impl Proposals {
     /// The proposal that stands for `attempt`.
-    pub fn get(&self, attempt: Attempt) -> Option<&Signed<Proposal>> {
+    pub(super) fn get(&self, attempt: Attempt) -> Option<&Signed<Proposal>> {
         self.entries.get(&attempt).map(|entry| &entry.proposal)
     }
 
     /// The latest proposal of a key.
-    pub fn last_of(&self, key: &PeerKey) -> Option<&Signed<Proposal>> {
+    pub(crate) fn last_of(&self, key: &PeerKey) -> Option<&Signed<Proposal>> {
         self.entries.values().rev().map(|entry| &entry.proposal).find(|proposal| proposal.by == *key)
     }
 
     /// Lets a verified proposal stand for its attempt.
-    pub fn insert(&mut self, proposal: Signed<Proposal>) {
+    pub(super) fn insert(&mut self, proposal: Signed<Proposal>) {
         self.entries.insert(proposal.content.attempt, Entry { proposal, fed: false });
     }
 
     /// Marks the proposal of `attempt` as given to the driver.
-    pub fn mark_fed(&mut self, attempt: Attempt) {
+    pub(crate) fn mark_fed(&mut self, attempt: Attempt) {
         if let Some(entry) = self.entries.get_mut(&attempt) {
             entry.fed = true;
         }
     }
 
     /// Attempts that wait for a verdict over `block`, ascending.
-    pub fn waiting_for(&self, block: Hash) -> Vec<Attempt> {
+    pub(super) fn waiting_for(&self, block: Hash) -> Vec<Attempt> {
         let waiting = self.entries.iter().filter(|(_, e)| !e.fed && e.proposal.content.block == block);
         waiting.map(|(attempt, _)| *attempt).collect()
     }
 
     /// Keeps a body; one that is known keeps its log mark, and its verdict if that is "valid".
-    pub fn keep(&mut self, hash: Hash, block: Block, verdict: Verdict) {
+    pub(super) fn keep(&mut self, hash: Hash, block: Block, verdict: Verdict) {
         let body = self.bodies.entry(hash).or_insert(Body { block, verdict, logged: false });
         if body.verdict != Verdict::Valid {
             body.verdict = verdict;
@@ -82,12 +82,12 @@ impl Proposals {
     }
 
     /// The verdict over a block whose body is kept.
-    pub fn verdict(&self, hash: Hash) -> Option<Verdict> {
+    pub(super) fn verdict(&self, hash: Hash) -> Option<Verdict> {
         self.bodies.get(&hash).map(|body| body.verdict)
     }
 
     /// Records the answer to a question; `false` if none was open.
-    pub fn answer(&mut self, hash: Hash, valid: bool) -> bool {
+    pub(super) fn answer(&mut self, hash: Hash, valid: bool) -> bool {
         match self.bodies.get_mut(&hash) {
             Some(body) if body.verdict == Verdict::Asked => {
                 body.verdict = if valid { Verdict::Valid } else { Verdict::Invalid };
@@ -98,19 +98,19 @@ impl Proposals {
     }
 
     /// A block's body.
-    pub fn body(&self, hash: Hash) -> Option<&Block> {
+    pub(super) fn body(&self, hash: Hash) -> Option<&Block> {
         self.bodies.get(&hash).map(|body| &body.block)
     }
 
     /// The body, the first time the log needs it.
-    pub fn body_for_log(&mut self, hash: Hash) -> Option<Block> {
+    pub(crate) fn body_for_log(&mut self, hash: Hash) -> Option<Block> {
         let body = self.bodies.get_mut(&hash)?;
         let first = !std::mem::replace(&mut body.logged, true);
         first.then(|| body.block.clone())
     }
 
     /// Drops proposals of attempts below `floor`, and bodies that nothing refers to.
-    pub fn prune(&mut self, floor: Attempt, needed: &[Hash]) {
+    pub(super) fn prune(&mut self, floor: Attempt, needed: &[Hash]) {
         self.entries.retain(|attempt, _| *attempt >= floor);
         let entries = &self.entries;
         let named = |hash| entries.values().any(|entry| entry.proposal.content.block == hash);
@@ -118,11 +118,11 @@ impl Proposals {
     }
 
     /// Whether there is room for a proposal of this attempt. Attempts far ahead get none.
-    pub fn has_room(&self, current: Attempt, attempt: Attempt) -> bool {
+    pub(super) fn has_room(&self, current: Attempt, attempt: Attempt) -> bool {
         attempt <= current || self.entries.range(current.saturating_add(1)..).count() < AHEAD_PER_SEAT
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(super) fn holdings(&self, to: Tell<'_>) {
         let entries = PAST_PROPOSALS as usize + 1 + AHEAD_PER_SEAT;
         report_size(to, "proposals", self.entries.len(), entries);
         // The valid block, the locked block, and one that this peer built but did not propose.
@@ -131,7 +131,7 @@ impl Proposals {
 
     /// Proposals and bodies kept, for tests of the bounds.
     #[cfg(test)]
-    pub fn len(&self) -> (usize, usize) {
+    pub(super) fn len(&self) -> (usize, usize) {
         (self.entries.len(), self.bodies.len())
     }
 }

@@ -13,7 +13,7 @@ use crate::basics::time::Time;
 
 impl Instance {
     /// Feeds the log of this height; records of earlier heights and generations are passed over.
-    pub fn replay(&mut self, now: Time, records: Vec<WalRecord>) -> Result<(), ReplayError> {
+    pub(super) fn replay(&mut self, now: Time, records: Vec<WalRecord>) -> Result<(), ReplayError> {
         if self.entered {
             return Err(ReplayError::AlreadyEntered);
         }

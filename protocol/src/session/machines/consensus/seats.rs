@@ -23,7 +23,7 @@ pub struct Seats {
 
 impl Seats {
     /// Whether these seats can decide anything: 1 to 16 distinct keys.
-    pub fn are_usable(&self) -> bool {
+    pub(crate) fn are_usable(&self) -> bool {
         let mut keys = self.keys.clone();
         keys.sort_unstable();
         (1..=MAX_SEATS).contains(&keys.len()) && keys.windows(2).all(|pair| pair[0] != pair[1])
@@ -37,7 +37,7 @@ impl Seats {
     /// The seat that proposes in `attempt` of `height`, in round-robin order. A rotation based on the
     /// parent's hash could be manipulated by the parent's proposer. The result is meaningful only for
     /// usable seats.
-    pub fn proposer_seat(&self, height: Height, attempt: Attempt) -> usize {
+    pub(crate) fn proposer_seat(&self, height: Height, attempt: Attempt) -> usize {
         let turn = height.saturating_sub(1).wrapping_add(u64::from(attempt));
         let there = |seat: &usize| !self.silent.contains(&self.keys[*seat]);
         let heard: Vec<usize> = (0..self.keys.len()).filter(|seat| self.hears(&self.keys[*seat])).collect();

@@ -15,13 +15,13 @@ use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
 
 /// Attempts ahead of the current one whose votes and proposals are taken.
-pub const FUTURE_ATTEMPTS: Attempt = 8;
+pub(crate) const FUTURE_ATTEMPTS: Attempt = 8;
 /// Attempts behind the current one whose votes are taken.
-pub const PAST_ATTEMPTS: Attempt = 16;
+pub(crate) const PAST_ATTEMPTS: Attempt = 16;
 /// No attempt is higher: at a second each this is twelve days of one height.
-pub const MAX_ATTEMPT: Attempt = 1 << 20;
+pub(crate) const MAX_ATTEMPT: Attempt = 1 << 20;
 /// Pairs of contradicting statements reported per seat and height.
-pub const EVIDENCE_PER_SEAT: u8 = 3;
+pub(crate) const EVIDENCE_PER_SEAT: u8 = 3;
 
 /// Attempts ahead of the current one that a single seat may occupy while the window moves.
 pub(super) const AHEAD_PER_SEAT: usize = 32;
@@ -70,7 +70,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub fn new(seats: &Seats, now: Time) -> Tally {
+    pub(super) fn new(seats: &Seats, now: Time) -> Tally {
         let seat = |key: &PeerKey| Seat {
             key: *key,
             heard: seats.hears(key),
@@ -86,12 +86,12 @@ impl Tally {
     }
 
     /// The seat of a key that is heard.
-    pub fn seat_of(&self, key: &PeerKey) -> Option<usize> {
+    pub(super) fn seat_of(&self, key: &PeerKey) -> Option<usize> {
         self.seats.iter().position(|seat| seat.heard && seat.key == *key)
     }
 
     /// The highest attempt whose statements are taken.
-    pub fn ceiling(&self, current: Attempt) -> Attempt {
+    pub(super) fn ceiling(&self, current: Attempt) -> Attempt {
         let mut highest: Vec<Attempt> = self.seats.iter().map(|seat| seat.highest).collect();
         highest.sort_unstable_by(|a, b| b.cmp(a));
         let shared = highest.get(self.honest - 1).copied().unwrap_or(0);
@@ -99,7 +99,13 @@ impl Tally {
     }
 
     /// Places a vote; `proof` is an old attempt whose prevotes are still of use.
-    pub fn judge(&self, seat: usize, vote: &Vote, current: Attempt, proof: Option<Attempt>) -> Judgement {
+    pub(super) fn judge(
+        &self,
+        seat: usize,
+        vote: &Vote,
+        current: Attempt,
+        proof: Option<Attempt>,
+    ) -> Judgement {
         let seat = &self.seats[seat];
         if vote.attempt > MAX_ATTEMPT {
             return Judgement::Refused;
@@ -130,7 +136,7 @@ impl Tally {
     }
 
     /// Whether one more signature may be checked in this seat's name.
-    pub fn may_check(&mut self, seat: usize, now: Time) -> bool {
+    pub(crate) fn may_check(&mut self, seat: usize, now: Time) -> bool {
         let seat = &mut self.seats[seat];
         let gained = now.since(seat.checks_at).0 / CHECK_INTERVAL;
         if gained > 0 {
@@ -143,31 +149,31 @@ impl Tally {
     }
 
     /// Whether a contradiction of this seat is still worth a look.
-    pub fn wants_evidence(&self, seat: usize) -> bool {
+    pub(crate) fn wants_evidence(&self, seat: usize) -> bool {
         self.seats[seat].evidence < EVIDENCE_PER_SEAT
     }
 
     /// Counts a reported contradiction.
-    pub fn count_evidence(&mut self, seat: usize) {
+    pub(crate) fn count_evidence(&mut self, seat: usize) {
         self.seats[seat].evidence += 1;
     }
 
     /// Keeps a verified vote that goes to the driver.
-    pub fn record(&mut self, seat: usize, vote: Signed<Vote>) {
+    pub(super) fn record(&mut self, seat: usize, vote: Signed<Vote>) {
         let seat = &mut self.seats[seat];
         seat.highest = seat.highest.max(vote.content.attempt);
         seat.votes.insert((vote.content.attempt, vote.content.step), vote);
     }
 
     /// Keeps a verified vote from beyond the window.
-    pub fn park(&mut self, seat: usize, vote: Signed<Vote>) {
+    pub(crate) fn park(&mut self, seat: usize, vote: Signed<Vote>) {
         let seat = &mut self.seats[seat];
         seat.highest = seat.highest.max(vote.content.attempt);
         seat.parked.insert(vote.content.step, vote);
     }
 
     /// Takes a parked vote that the window has reached, with its seat.
-    pub fn unpark(&mut self, current: Attempt) -> Option<(usize, Signed<Vote>)> {
+    pub(crate) fn unpark(&mut self, current: Attempt) -> Option<(usize, Signed<Vote>)> {
         let ceiling = self.ceiling(current);
         for (index, seat) in self.seats.iter_mut().enumerate() {
             let reached = seat.parked.iter().find(|(_, vote)| vote.content.attempt <= ceiling);
@@ -179,7 +185,7 @@ impl Tally {
     }
 
     /// Drops what is below `floor`, except the prevotes of `proof`.
-    pub fn prune(&mut self, floor: Attempt, proof: Option<Attempt>) {
+    pub(super) fn prune(&mut self, floor: Attempt, proof: Option<Attempt>) {
         for seat in &mut self.seats {
             seat.votes.retain(|(attempt, step), _| {
                 *attempt >= floor || (proof == Some(*attempt) && *step == Step::Prevote)
@@ -188,25 +194,25 @@ impl Tally {
     }
 
     /// The votes of a seat in the highest attempt it voted in.
-    pub fn last_votes(&self, seat: usize) -> impl Iterator<Item = &Signed<Vote>> {
+    pub(crate) fn last_votes(&self, seat: usize) -> impl Iterator<Item = &Signed<Vote>> {
         let votes = &self.seats[seat].votes;
         let last = votes.last_key_value().map(|((attempt, _), _)| *attempt);
         votes.iter().filter(move |((attempt, _), _)| Some(*attempt) == last).map(|(_, vote)| vote)
     }
 
     /// Every precommit for `block` in `attempt`, by ascending seat.
-    pub fn precommits(&self, attempt: Attempt, block: Hash) -> Vec<(u8, Signature)> {
+    pub(super) fn precommits(&self, attempt: Attempt, block: Hash) -> Vec<(u8, Signature)> {
         let votes = self.votes_for(attempt, Step::Precommit, block);
         votes.map(|(seat, vote)| (seat as u8, vote.signature)).collect()
     }
 
     /// Every precommit in `attempt`, whatever it is for.
-    pub fn all_precommits(&self, attempt: Attempt) -> impl Iterator<Item = &Signed<Vote>> {
+    pub(crate) fn all_precommits(&self, attempt: Attempt) -> impl Iterator<Item = &Signed<Vote>> {
         self.seats.iter().filter_map(move |seat| seat.votes.get(&(attempt, Step::Precommit)))
     }
 
     /// Whether a seat that stayed behind may be helped again.
-    pub fn may_help(&mut self, seat: usize, now: Time) -> bool {
+    pub(crate) fn may_help(&mut self, seat: usize, now: Time) -> bool {
         let seat = &mut self.seats[seat];
         let may = now >= seat.help_at;
         if may {
@@ -216,7 +222,7 @@ impl Tally {
     }
 
     /// Every prevote for `block` in `attempt`: the proof behind a block that is proposed again.
-    pub fn prevotes(&self, attempt: Attempt, block: Hash) -> Vec<Signed<Vote>> {
+    pub(crate) fn prevotes(&self, attempt: Attempt, block: Hash) -> Vec<Signed<Vote>> {
         self.votes_for(attempt, Step::Prevote, block).map(|(_, vote)| vote.clone()).collect()
     }
 
@@ -232,7 +238,7 @@ impl Tally {
             .filter(move |(_, vote)| vote.content.block == Some(block))
     }
 
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(super) fn holdings(&self, to: Tell<'_>) {
         let fullest = self.seats.iter().map(|seat| seat.votes.len() + seat.parked.len()).max();
         // Two steps of each attempt, prevotes that prove an earlier block (of the proposal that stands and
         // of the valid one), and one vote of each step from beyond.
@@ -242,7 +248,7 @@ impl Tally {
 
     /// Votes kept, for tests of the bounds.
     #[cfg(test)]
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.seats.iter().map(|seat| seat.votes.len() + seat.parked.len()).sum()
     }
 }

@@ -57,25 +57,25 @@ pub(super) struct Timers {
 
 impl Timers {
     /// Sets a timer; the one of an earlier attempt has no meaning any more.
-    pub fn set(&mut self, timer: Timer, attempt: Attempt, at: Time) {
+    pub(super) fn set(&mut self, timer: Timer, attempt: Attempt, at: Time) {
         self.attempts.insert(timer, (at, attempt));
     }
 
     /// Forgets a timer, because the log says that it ran out.
-    pub fn forget(&mut self, timer: Timer, attempt: Attempt) {
+    pub(super) fn forget(&mut self, timer: Timer, attempt: Attempt) {
         if self.attempts.get(&timer).is_some_and(|(_, set)| *set == attempt) {
             self.attempts.remove(&timer);
         }
     }
 
     /// Starts re-sending from its shortest interval.
-    pub fn restart_resend(&mut self, now: Time, timeouts: &Timeouts) {
+    pub(crate) fn restart_resend(&mut self, now: Time, timeouts: &Timeouts) {
         let span = timeouts.resend_first.max(Span::millis(1));
         self.resend = Some((now + span, span));
     }
 
     /// Removes and returns what is due at `now`, earliest first.
-    pub fn take_due(&mut self, now: Time) -> Vec<(Timer, Attempt)> {
+    pub(super) fn take_due(&mut self, now: Time) -> Vec<(Timer, Attempt)> {
         let mut due: Vec<(Time, Timer, Attempt)> = self
             .attempts
             .iter()
@@ -88,7 +88,7 @@ impl Timers {
     }
 
     /// Whether to re-send now; if so the interval doubles.
-    pub fn take_resend(&mut self, now: Time, timeouts: &Timeouts) -> bool {
+    pub(crate) fn take_resend(&mut self, now: Time, timeouts: &Timeouts) -> bool {
         match self.resend {
             Some((at, span)) if at <= now => {
                 let span = span.times(2).min(timeouts.resend_maximum).max(Span::millis(1));
@@ -100,13 +100,13 @@ impl Timers {
     }
 
     /// The earliest moment at which something is due.
-    pub fn next(&self) -> Option<Time> {
+    pub(super) fn next(&self) -> Option<Time> {
         let attempts = self.attempts.values().map(|(at, _)| *at);
         attempts.chain(self.resend.map(|(at, _)| at)).min()
     }
 
     /// Stops everything.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Timers::default();
     }
 }

@@ -13,12 +13,10 @@ pub trait Engine {
     /// Name, offset and length of every tensor in the flat buffer.
     fn tensors(&self) -> Vec<(String, usize, usize)>;
     /// The tensors as error messages name them, without any gradients. An external model has only one in [`Engine::tensors`].
-    #[doc(hidden)]
     fn named_tensors(&self) -> Vec<(String, usize, usize)> {
         self.tensors()
     }
     /// An update that this engine encoded cannot be represented, so training stops. An engine in another process passes that on.
-    #[doc(hidden)]
     fn update_refused(&mut self, _failure: &EngineFailure) {}
     /// One inner step per entry of `progress` (share of the token budget, 0 to 1, which decides
     /// the learning rate). Returns the loss of each step in nats per token. After an error the
@@ -49,17 +47,14 @@ pub trait Engine {
     /// in `into`, which is as long as the parameters and laid out as they are. Nothing moves.
     fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure>;
     /// The number of records that record-level differential privacy protects one by one, if the engine supports that.
-    #[doc(hidden)]
     fn records(&self) -> Option<u64> {
         None
     }
     /// Like [`Engine::gradient`], for the record with this index.
-    #[doc(hidden)]
     fn record_gradient(&mut self, _record: u64, _into: &mut [f32]) -> Result<f32, EngineFailure> {
         Err(EngineFailure::Other("this engine cannot compute the gradient of one record".into()))
     }
     /// Takes one optimizer step with this gradient, at this share of the token budget. It must not read any data.
-    #[doc(hidden)]
     fn apply_gradient(&mut self, _gradient: &[f32], _progress: f32) -> Result<(), EngineFailure> {
         Err(EngineFailure::Other("this engine cannot apply a given gradient".into()))
     }
@@ -77,7 +72,6 @@ pub trait Engine {
     }
     /// Like [`Engine::add_correction`], for values that `complete` has yet to finish. It takes each page's index and values, once.
     /// An engine in another process can add one page while the next is finished.
-    #[doc(hidden)]
     fn add_pages(
         &mut self,
         ranges: &[Range<usize>],
@@ -103,7 +97,6 @@ pub trait Engine {
     }
     /// For each sample of its own data that it has drawn since the last call, the numbers of its row and of that row's record.
     /// Without this, all samples count as different ones.
-    #[doc(hidden)]
     fn drawn(&mut self) -> Option<Vec<[u64; 2]>> {
         None
     }
@@ -118,29 +111,24 @@ pub trait Engine {
     /// Restores what `save` returned.
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure>;
     /// Whether a checkpoint is ever loaded into this engine. If not, the method's own arrays are left out of it.
-    #[doc(hidden)]
     fn loads_checkpoints(&self) -> bool {
         true
     }
     /// Like [`Engine::save`], with the method's own arrays. An engine that writes to a file can avoid copying them. The bytes are
     /// valid only after the returned function has succeeded, if there is one.
-    #[doc(hidden)]
     fn start_saving(&mut self, arrays: &[&[f32]]) -> Result<(Vec<u8>, Option<Flush>), EngineFailure> {
         Ok((saved_with(self, arrays)?, None))
     }
     /// Restores what `start_saving` returned, and returns its arrays, which have these lengths.
-    #[doc(hidden)]
     fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
         loaded_with(self, bytes, lengths)
     }
 }
 
 /// Makes a checkpoint's file durable, on any thread.
-#[doc(hidden)]
 pub type Flush = Box<dyn FnOnce() -> Result<(), EngineFailure> + Send>;
 
 /// The default implementation of [`Engine::add_correction`].
-#[doc(hidden)]
 pub fn corrected(
     engine: &mut (impl Engine + ?Sized),
     ranges: &[Range<usize>],
@@ -152,7 +140,6 @@ pub fn corrected(
 }
 
 /// The default implementation of [`Engine::start_saving`]: the engine's bytes, followed by the arrays.
-#[doc(hidden)]
 pub fn saved_with(engine: &mut (impl Engine + ?Sized), arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
     let mut bytes = engine.save()?;
     bytes.reserve_exact(arrays.iter().map(|array| size_of_val(*array)).sum());
@@ -161,7 +148,6 @@ pub fn saved_with(engine: &mut (impl Engine + ?Sized), arrays: &[&[f32]]) -> Res
 }
 
 /// The default implementation of [`Engine::load_with`].
-#[doc(hidden)]
 pub fn loaded_with(
     engine: &mut (impl Engine + ?Sized),
     bytes: &[u8],

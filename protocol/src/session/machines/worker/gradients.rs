@@ -29,7 +29,7 @@ pub(super) struct Gradients {
 
 impl Gradients {
     /// None where the method's contributions are differences of parameters.
-    pub fn of(manifest: &Manifest) -> Option<Gradients> {
+    pub(super) fn of(manifest: &Manifest) -> Option<Gradients> {
         let Method::Ef21(method) = &manifest.method else { return None };
         let zeros = vec![0.0; manifest.model.parameters() as usize];
         Some(Gradients {
@@ -44,7 +44,7 @@ impl Gradients {
     }
 
     /// Adds the gradients of this many batches; returns their losses.
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         engine: &mut impl Engine,
         samples: &Samples,
@@ -67,7 +67,7 @@ impl Gradients {
     }
 
     /// Adds the gradient to the momentum, and encodes its difference from the replicated estimate.
-    pub fn encode(
+    pub(super) fn encode(
         &mut self,
         ranges: &[Range<usize>],
         estimate: Option<Array>,
@@ -96,14 +96,14 @@ impl Gradients {
     }
 
     /// The last contribution was counted, and the outer parameters have changed.
-    pub fn counted(&mut self) {
+    pub(super) fn counted(&mut self) {
         self.counted = self.sent.take().or(self.counted.take());
         self.drop_work(false);
     }
 
     /// Drops the work computed at the old outer parameters. `forget` means that v no longer belongs to
     /// the last counted contribution either.
-    pub fn drop_work(&mut self, forget: bool) {
+    pub(crate) fn drop_work(&mut self, forget: bool) {
         self.sum.fill(0.0);
         (self.batches, self.sent) = (0, None);
         if forget {
@@ -112,7 +112,7 @@ impl Gradients {
     }
 
     /// Values that a checkpoint keeps: the momentum, and whether it is known.
-    pub fn saved(&self) -> Vec<f32> {
+    pub(super) fn saved(&self) -> Vec<f32> {
         match &self.counted {
             _ if self.method.eta >= 1.0 => Vec::new(),
             Some(v) => v.iter().copied().chain([1.0]).collect(),
@@ -121,12 +121,12 @@ impl Gradients {
     }
 
     /// How many these are.
-    pub fn saved_len(&self) -> usize {
+    pub(crate) fn saved_len(&self) -> usize {
         if self.method.eta < 1.0 { self.sum.len() + 1 } else { 0 }
     }
 
     /// Takes them up again.
-    pub fn restore(&mut self, mut values: Vec<f32>) {
+    pub(super) fn restore(&mut self, mut values: Vec<f32>) {
         self.drop_work(true);
         let known = values.pop();
         self.counted = known.filter(|known| *known == 1.0).map(|_| values);

@@ -7,7 +7,6 @@
 
 mod engine;
 mod exchange;
-#[allow(unreachable_pub)]
 mod gradients;
 mod lending;
 mod range_check;
@@ -15,7 +14,6 @@ mod self_check;
 mod sender;
 mod speculation;
 mod spot_check;
-#[allow(unreachable_pub)]
 mod steps;
 mod work;
 
@@ -42,7 +40,6 @@ pub use engine::{
     Engine, EngineFailure, Evaluation, Perturbation, Samples, difference, encoded_difference, merged,
     perturbed_loss,
 };
-#[doc(hidden)]
 pub use engine::{Flush, corrected, loaded_with, saved_with};
 pub use work::{Work, WorkDone};
 
@@ -77,7 +74,6 @@ pub struct Worker<E> {
 }
 
 /// The rest of a command, which needs no engine. The worker's later commands may wait until it is finished or dropped.
-#[doc(hidden)]
 pub struct Remainder {
     slot: Option<Slot>,
     finish: Box<dyn FnOnce() -> Result<WorkDone, EngineFailure> + Send>,
@@ -138,7 +134,6 @@ impl<E: Engine> Worker<E> {
 
     /// Runs the part of a command that needs the engine. If there is a remainder, the result is [`WorkDone::Applied`] for now,
     /// and the session gets the remainder's through [`Input::RemainderDone`](crate::session::event::Input::RemainderDone).
-    #[doc(hidden)]
     pub fn start(&mut self, work: Work) -> (WorkDone, Option<Remainder>) {
         let started = match work {
             Work::Encode { slot, outer, codec, noise, .. }

@@ -28,7 +28,7 @@ pub(super) struct Steps {
 
 impl Steps {
     /// The adjustments of a session, if its method has any.
-    pub fn of(manifest: &Manifest, fragments: usize) -> Option<Steps> {
+    pub(super) fn of(manifest: &Manifest, fragments: usize) -> Option<Steps> {
         let mu = match manifest.training.optimizer {
             Optimizer::FedProx { mu } => mu,
             _ => 0.0,
@@ -40,21 +40,21 @@ impl Steps {
     }
 
     /// A round begins at these parameters.
-    pub fn begin(&mut self, fragment: usize, outer: &[f32]) {
+    pub(super) fn begin(&mut self, fragment: usize, outer: &[f32]) {
         if self.mu > 0.0 {
             outer.clone_into(&mut self.outer[fragment]);
         }
     }
 
     /// Sets the history of the previous rounds, by fragment.
-    pub fn follow(&mut self, rounds: &[Array]) {
+    pub(super) fn follow(&mut self, rounds: &[Array]) {
         if let Some(rates) = &mut self.rates {
             *rates = Rates::new(rates.follows, rounds.iter().map(Array::to_vec).collect());
         }
     }
 
     /// One step for each entry of `progress`.
-    pub fn train(
+    pub(super) fn train(
         &mut self,
         engine: &mut impl Engine,
         ranges: &[Vec<Range<usize>>],

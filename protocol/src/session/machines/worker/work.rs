@@ -116,7 +116,6 @@ pub enum Work {
         samples: Samples,
     },
     /// From now on, the inner learning rates are the schedule's times this factor.
-    #[doc(hidden)]
     ScaleRates(f32),
 }
 

@@ -34,7 +34,6 @@ const ESTIMATE: f64 = 0.25;
 
 /// The options of `table worth`.
 #[derive(Debug, clap::Args)]
-#[non_exhaustive]
 pub struct Arguments {
     /// A text with at least 28 bytes for each of the model's parameters, so that nothing is seen twice; with --from, at least 1 MiB
     #[arg(long, value_name = "FILE")]

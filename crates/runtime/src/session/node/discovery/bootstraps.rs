@@ -20,7 +20,7 @@ pub(crate) struct Bootstrap {
 
 impl Bootstrap {
     /// Dials it until it answers, and stays connected from then on.
-    pub async fn keep(self) {
+    pub(crate) async fn keep(self) {
         let mut connected = self.router.connected();
         for tries in 0.. {
             self.seed_addresses.knock(|| self.peer().is_some()).await;

@@ -31,24 +31,24 @@ pub(crate) struct DataPorts {
 
 impl DataPorts {
     /// Binds the first session's port.
-    pub fn reserve(first: SocketAddr) -> Result<DataPorts, BindError> {
+    pub(crate) fn reserve(first: SocketAddr) -> Result<DataPorts, BindError> {
         let reserved = Arc::new(Mutex::new(Some(DataSocket::bind(first)?)));
         Ok(DataPorts { first: Some(first), reserved, ..DataPorts::none() })
     }
 
     /// For a node whose blobs travel only in tunnels.
-    pub fn none() -> DataPorts {
+    pub(crate) fn none() -> DataPorts {
         let (reserved, taken, forwarded) = Default::default();
         DataPorts { first: None, reserved, taken, forwarded }
     }
 
     /// A socket on a port that the system chooses.
-    pub fn any(&self) -> Result<DataSocket, BindError> {
+    pub(crate) fn any(&self) -> Result<DataSocket, BindError> {
         self.first.map_or(Ok(DataSocket::none()), |first| DataSocket::bind(SocketAddr::new(first.ip(), 0)))
     }
 
     /// A socket for a session: the reserved one, else the next free port, else any port.
-    pub fn take(&self) -> Result<DataSocket, BindError> {
+    pub(crate) fn take(&self) -> Result<DataSocket, BindError> {
         let reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner).take();
         let socket = reserved.or_else(|| self.next_free()).map_or_else(|| self.any(), Ok)?;
         self.taken.send_if_modified(|taken| taken.insert(socket.address().port()));
@@ -56,7 +56,7 @@ impl DataPorts {
     }
 
     /// Waits briefly for the first port after its session has stopped, since a firewall may admit only that one.
-    pub async fn await_first(&self) {
+    pub(crate) async fn await_first(&self) {
         let is_wanted =
             |first: &SocketAddr| first.port() != 0 && !self.taken.borrow().contains(&first.port());
         let Some(first) = self.first.filter(is_wanted) else { return };
@@ -73,7 +73,7 @@ impl DataPorts {
     }
 
     /// Frees the reserved port.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.reserved.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
@@ -84,26 +84,26 @@ impl DataPorts {
     }
 
     /// Frees the port of a session that ended.
-    pub fn release(&self, port: u16) {
+    pub(crate) fn release(&self, port: u16) {
         self.taken.send_if_modified(|taken| taken.remove(&port));
     }
 
     /// Whether the node listens at this address of its machine.
-    pub fn covers(&self, ip: IpAddr) -> bool {
+    pub(crate) fn covers(&self, ip: IpAddr) -> bool {
         self.first.is_some_and(|first| first.ip().is_unspecified() || first.ip() == ip)
     }
 
-    pub fn set_forwarded(&self, forwarded: BTreeMap<u16, SocketAddr>) {
+    pub(crate) fn set_forwarded(&self, forwarded: BTreeMap<u16, SocketAddr>) {
         self.forwarded.send_replace(forwarded);
     }
 
     /// The public address that leads to a port, if its number is another one there.
-    pub fn other_outer(&self, port: u16) -> Option<SocketAddr> {
+    pub(crate) fn other_outer(&self, port: u16) -> Option<SocketAddr> {
         self.forwarded.borrow().get(&port).copied().filter(|outer| outer.port() != port)
     }
 
     /// Watches the ports in use.
-    pub fn taken(&self) -> watch::Receiver<BTreeSet<u16>> {
+    pub(crate) fn taken(&self) -> watch::Receiver<BTreeSet<u16>> {
         self.taken.subscribe()
     }
 }

@@ -68,7 +68,6 @@ impl Exposure {
 
 impl Node {
     /// Asks the home router, if there is one, to forward this peer's ports. A change of `when` removes the present mappings first.
-    #[doc(hidden)]
     pub async fn ask_router(&self, when: When) {
         let other = self
             .inner
@@ -87,7 +86,6 @@ impl Node {
     }
 
     /// Stops asking the router, and removes the mappings that it has made.
-    #[doc(hidden)]
     pub async fn remove_port_mappings(&self) {
         let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
@@ -95,7 +93,6 @@ impl Node {
         }
     }
 
-    #[doc(hidden)]
     pub fn router_answer(&self) -> RouterAnswer {
         self.with_forwarding(|task| *task.answer.borrow()).unwrap_or_default()
     }
@@ -121,7 +118,6 @@ impl Node {
     }
 
     /// Waits a limited time for the router and the STUN server. Later invitations have the addresses that they report.
-    #[doc(hidden)]
     pub async fn exposure(&self, stun: Option<StunServer>) -> Exposure {
         let router = tokio::time::timeout(ROUTER, OptionFuture::from(self.with_forwarding(Task::refresh)));
         let (_, nat) = tokio::join!(router, self.ask_stun(stun));

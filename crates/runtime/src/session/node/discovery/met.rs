@@ -50,7 +50,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Renews the list until it is dropped.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut met = read(&self.folder);
         let mut tick = tokio::time::interval(EVERY);
         loop {
@@ -60,7 +60,7 @@ impl Keeper {
     }
 
     /// Renews it for the last time.
-    pub async fn finish(&self) {
+    pub(crate) async fn finish(&self) {
         self.renew(&mut read(&self.folder)).await;
     }
 

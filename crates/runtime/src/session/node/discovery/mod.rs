@@ -16,23 +16,16 @@
 //! Where UDP does not get through, blobs are tunnelled over a direct control connection.
 
 pub(super) mod addresses;
-#[allow(unreachable_pub)]
 pub(super) mod bootstraps;
-#[allow(unreachable_pub)]
 pub(super) mod data_ports;
 pub(super) mod exposure;
-#[allow(unreachable_pub)]
 pub(super) mod forwarding;
 pub(super) mod listen;
-#[allow(unreachable_pub)]
 pub(super) mod met;
 pub(super) mod neighbourhood;
-#[allow(unreachable_pub)]
 pub(super) mod peer_exchange;
 pub(super) mod replies;
-#[allow(unreachable_pub)]
 pub(super) mod seed_addresses;
 pub(super) mod sockets;
 pub(super) mod stun;
-#[allow(unreachable_pub)]
 pub(super) mod tried;

@@ -46,7 +46,7 @@ pub(crate) struct PeerExchange {
 
 impl PeerExchange {
     /// Runs until it is dropped.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut tick = tokio::time::interval(EVERY);
         let mut kept = BTreeSet::new();
         let mut tries = 0;

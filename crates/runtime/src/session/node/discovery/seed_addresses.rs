@@ -19,7 +19,7 @@ pub(crate) struct SeedAddresses {
 
 impl SeedAddresses {
     /// Dials each address once, without waiting for earlier dials, until `met` returns true.
-    pub async fn knock(&self, met: impl Fn() -> bool) {
+    pub(crate) async fn knock(&self, met: impl Fn() -> bool) {
         for address in &self.addresses {
             if met() {
                 return;
@@ -30,7 +30,7 @@ impl SeedAddresses {
     }
 
     /// Keeps dialling all addresses until it is dropped.
-    pub async fn keep_knocking(&self) {
+    pub(crate) async fn keep_knocking(&self) {
         loop {
             self.knock(|| false).await;
             tokio::time::sleep(AGAIN).await;

@@ -79,7 +79,7 @@ impl Sockets {
         };
         listen.retain(listen::is_tcp);
         let (control, events) =
-            Control::start_behind(ControlConfig { listen, ..config }, Some(proxy)).await?;
+            Control::start(ControlConfig { listen, proxy: Some(proxy), ..config }).await?;
         Ok(Sockets { control, events, data_ports: DataPorts::none() })
     }
 

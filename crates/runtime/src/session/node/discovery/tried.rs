@@ -70,7 +70,7 @@ pub(crate) struct Tried(BTreeMap<String, Outcome>);
 
 impl Tried {
     /// Records a failed dial.
-    pub fn failed(&mut self, addresses: &[Multiaddr], reason: &str) {
+    pub(crate) fn failed(&mut self, addresses: &[Multiaddr], reason: &str) {
         for address in addresses {
             let outcome = match Outcome::of(reason) {
                 // A relay's errors are about streams.
@@ -83,7 +83,7 @@ impl Tried {
     }
 
     /// Records a peer that answers but does not run the session.
-    pub fn elsewhere(&mut self, ip: Option<IpAddr>) {
+    pub(crate) fn elsewhere(&mut self, ip: Option<IpAddr>) {
         self.note(ip.map_or_else(|| "another peer".into(), |ip| ip.to_string()), Outcome::Elsewhere);
     }
 
@@ -99,7 +99,7 @@ impl Tried {
     }
 
     /// A line for each address, followed by advice. `note` explains why the addresses cannot work, if that is known.
-    pub fn text(&self, note: Option<&str>) -> String {
+    pub(crate) fn text(&self, note: Option<&str>) -> String {
         let mut lines: Vec<String> =
             self.0.iter().map(|(target, outcome)| format!("  {target}: {}", outcome.description())).collect();
         let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));

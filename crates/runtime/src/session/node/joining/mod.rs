@@ -336,7 +336,6 @@ impl Node {
         Ok(files)
     }
 
-    #[doc(hidden)]
     pub async fn fetch_manifest(
         &self,
         invitation: &Invitation,
@@ -354,7 +353,6 @@ impl Node {
     }
 
     /// A peer's latest control page. It is not verified, so it serves only for estimates.
-    #[doc(hidden)]
     pub async fn fetch_control_page(&self, session: Hash, peer: PeerKey) -> Option<Vec<u8>> {
         let question = Message::GetSnapshot { since: Height::MAX }.to_bytes();
         let reply = tokio::time::timeout(OTHERS, self.inner.control.request(session, peer, question)).await;

@@ -2,12 +2,9 @@
 
 mod admission;
 mod bounds;
-#[allow(unreachable_pub)]
 mod network;
 mod network_runs;
 mod records;
 mod recovery;
-#[allow(unreachable_pub)]
 mod rounds;
-#[allow(unreachable_pub)]
 mod solo;

@@ -15,7 +15,7 @@ use crate::session::message::Message;
 
 /// What may go wrong.
 #[derive(Clone)]
-pub struct Faults {
+pub(super) struct Faults {
     /// Milliseconds on the way, at least and at most.
     pub delay: (u64, u64),
     /// Messages lost in a thousand.
@@ -46,7 +46,7 @@ impl Default for Faults {
     }
 }
 
-pub struct Random(u64);
+pub(super) struct Random(u64);
 
 impl Random {
     /// splitmix64.
@@ -58,7 +58,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    pub fn below(&mut self, n: u64) -> u64 {
+    pub(super) fn below(&mut self, n: u64) -> u64 {
         self.next() % n.max(1)
     }
 }
@@ -81,7 +81,7 @@ enum Event {
     Restart,
 }
 
-pub struct Peer {
+pub(super) struct Peer {
     consensus: Consensus,
     up: bool,
     life: u32,
@@ -95,7 +95,7 @@ pub struct Peer {
 /// Who said what where: one key, one statement.
 type Said = BTreeMap<(usize, Height, Attempt, StatementKind), Option<Hash>>;
 
-pub struct Network {
+pub(super) struct Network {
     pub now: Time,
     pub faults: Faults,
     pub random: Random,
@@ -112,7 +112,7 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(n: u8, quorum: QuorumRule, seed: u64, faults: Faults) -> Network {
+    pub(super) fn new(n: u8, quorum: QuorumRule, seed: u64, faults: Faults) -> Network {
         let signers = signers(n);
         let peer = |signer: &Signer| Peer {
             consensus: Consensus::new(
@@ -152,7 +152,7 @@ impl Network {
     }
 
     /// Runs until every peer that counts has `height` blocks; `false` if time is up before.
-    pub fn run(&mut self, height: usize, limit: Span) -> bool {
+    pub(super) fn run(&mut self, height: usize, limit: Span) -> bool {
         let limit = self.now + limit;
         while !self.done(height) {
             let timer = (0..self.peers.len())
@@ -187,7 +187,7 @@ impl Network {
     }
 
     /// The highest attempt that decided a height.
-    pub fn worst_attempt(&self) -> Attempt {
+    pub(crate) fn worst_attempt(&self) -> Attempt {
         let chain = |peer: &Peer| peer.chain.iter().map(|block| block.certificate.attempt).max();
         self.peers.iter().filter_map(chain).max().unwrap_or(0)
     }
@@ -413,7 +413,7 @@ impl Network {
     }
 
     /// Whether all statements in the evidence are of `peer`.
-    pub fn convicts_only(&self, peer: usize) -> bool {
+    pub(crate) fn convicts_only(&self, peer: usize) -> bool {
         let key = self.signers[peer].key();
         let all = self.peers.iter().flat_map(|peer| &peer.evidence);
         all.into_iter().all(|evidence| match evidence {
@@ -427,7 +427,7 @@ impl Network {
     }
 
     /// Whether every peer decided the same blocks, as far as it is.
-    pub fn agrees(&self) -> bool {
+    pub(crate) fn agrees(&self) -> bool {
         let agrees = |peer: &Peer| {
             let mut parent = session();
             peer.chain.iter().all(|block| {
@@ -440,7 +440,7 @@ impl Network {
     }
 
     /// Steps of the votes in all evidence, for tests.
-    pub fn evidence_steps(&self) -> Vec<Step> {
+    pub(crate) fn evidence_steps(&self) -> Vec<Step> {
         let all = self.peers.iter().flat_map(|peer| &peer.evidence);
         all.filter_map(|evidence| match evidence {
             Evidence::Votes(pair) => Some(pair[0].content.step),

@@ -16,14 +16,14 @@ fn others_give_up(solo: &mut Solo, attempt: Attempt) {
 }
 
 /// Moves from `attempt` to the next one by precommits for nil of the other three.
-pub fn next_attempt(solo: &mut Solo, attempt: Attempt) {
+pub(super) fn next_attempt(solo: &mut Solo, attempt: Attempt) {
     others_give_up(solo, attempt);
     solo.wait(Span::seconds(1 + u64::from(attempt)));
     assert_eq!(solo.consensus.attempt(), attempt + 1);
 }
 
 /// Locks peer 3 on a block at attempt 0: it saw a quorum of prevotes and precommitted.
-pub fn locked(solo: &mut Solo) -> Block {
+pub(super) fn locked(solo: &mut Solo) -> Block {
     let block = solo.block(b"locked");
     solo.propose(0, None, &block);
     solo.answer(&block, true);

@@ -8,27 +8,27 @@ use crate::basics::identity::Domain;
 use crate::session::message::Message;
 
 /// The session of the tests.
-pub fn session() -> Hash {
+pub(super) fn session() -> Hash {
     Hash::of(b"session of the tests")
 }
 
 /// A parent after which seat 0 proposes first.
-pub fn parent() -> Hash {
+pub(super) fn parent() -> Hash {
     Hash([0; 32])
 }
 
 /// `n` signers in the order of their keys.
-pub fn signers(n: u8) -> Vec<Signer> {
+pub(super) fn signers(n: u8) -> Vec<Signer> {
     let mut signers: Vec<Signer> = (0..n).map(|i| Signer::from_seed([i + 1; 32])).collect();
     signers.sort_by_key(Signer::key);
     signers
 }
 
-pub fn seats(signers: &[Signer], quorum: QuorumRule) -> Seats {
+pub(super) fn seats(signers: &[Signer], quorum: QuorumRule) -> Seats {
     Seats { keys: signers.iter().map(Signer::key).collect(), quorum, unheard: Vec::new(), silent: Vec::new() }
 }
 
-pub struct Solo {
+pub(super) struct Solo {
     pub consensus: Consensus,
     pub signers: Vec<Signer>,
     pub me: usize,
@@ -39,7 +39,7 @@ pub struct Solo {
 
 impl Solo {
     /// Peer `me` of `n` at height 1.
-    pub fn new(n: u8, me: usize) -> Solo {
+    pub(super) fn new(n: u8, me: usize) -> Solo {
         let signers = signers(n);
         let consensus = Consensus::new(
             Some(signers[me].clone()),
@@ -52,13 +52,13 @@ impl Solo {
         solo
     }
 
-    pub fn start(&mut self) {
+    pub(super) fn start(&mut self) {
         let seats = seats(&self.signers, QuorumRule::TwoThirds);
         self.consensus.start_height(self.now, self.height, self.generation, parent(), seats);
     }
 
     /// The same peer after a restart that found `records`.
-    pub fn restarted(&self, records: Vec<WalRecord>) -> (Solo, Result<(), ReplayError>) {
+    pub(super) fn restarted(&self, records: Vec<WalRecord>) -> (Solo, Result<(), ReplayError>) {
         let mut solo = Solo::new(self.signers.len() as u8, self.me);
         (solo.now, solo.height, solo.generation) = (self.now, self.height, self.generation);
         solo.start();
@@ -66,11 +66,11 @@ impl Solo {
         (solo, result)
     }
 
-    pub fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> Scope {
         Scope { session: session(), generation: self.generation }
     }
 
-    pub fn block(&self, digest: &[u8]) -> Block {
+    pub(super) fn block(&self, digest: &[u8]) -> Block {
         Block {
             height: self.height,
             generation: self.generation,
@@ -80,7 +80,7 @@ impl Solo {
         }
     }
 
-    pub fn signed_vote(
+    pub(crate) fn signed_vote(
         &self,
         seat: usize,
         attempt: Attempt,
@@ -91,12 +91,12 @@ impl Solo {
         self.signers[seat].seal(Domain::Vote, self.scope(), vote)
     }
 
-    pub fn vote(&mut self, seat: usize, attempt: Attempt, step: Step, block: Option<Hash>) {
+    pub(super) fn vote(&mut self, seat: usize, attempt: Attempt, step: Step, block: Option<Hash>) {
         let vote = self.signed_vote(seat, attempt, step, block);
         self.consensus.vote_received(self.now, vote);
     }
 
-    pub fn signed_proposal(
+    pub(crate) fn signed_proposal(
         &self,
         seat: usize,
         attempt: Attempt,
@@ -108,18 +108,18 @@ impl Solo {
     }
 
     /// A proposal by the right proposer.
-    pub fn propose(&mut self, attempt: Attempt, valid_attempt: Option<Attempt>, block: &Block) {
+    pub(crate) fn propose(&mut self, attempt: Attempt, valid_attempt: Option<Attempt>, block: &Block) {
         let seat = (self.height as usize - 1 + attempt as usize) % self.signers.len();
         let proposal = self.signed_proposal(seat, attempt, valid_attempt, block);
         self.consensus.proposal_received(self.now, proposal, block.clone());
     }
 
-    pub fn answer(&mut self, block: &Block, valid: bool) {
+    pub(super) fn answer(&mut self, block: &Block, valid: bool) {
         self.consensus.validity(self.now, block.hash(), valid);
     }
 
     /// Lets time pass, timer by timer.
-    pub fn wait(&mut self, span: Span) {
+    pub(super) fn wait(&mut self, span: Span) {
         let until = self.now + span;
         while let Some(at) = self.consensus.next_timeout().filter(|at| *at <= until) {
             self.now = at.max(self.now);
@@ -128,17 +128,17 @@ impl Solo {
         self.now = until;
     }
 
-    pub fn outputs(&mut self) -> Vec<ConsensusOutput> {
+    pub(super) fn outputs(&mut self) -> Vec<ConsensusOutput> {
         std::iter::from_fn(|| self.consensus.poll_output()).collect()
     }
 
     /// The statements of ours among the outputs.
-    pub fn votes(&mut self) -> Vec<Vote> {
+    pub(super) fn votes(&mut self) -> Vec<Vote> {
         votes(&self.outputs(), self.signers[self.me].key())
     }
 }
 
-pub fn votes(outputs: &[ConsensusOutput], by: PeerKey) -> Vec<Vote> {
+pub(super) fn votes(outputs: &[ConsensusOutput], by: PeerKey) -> Vec<Vote> {
     let vote = |output: &ConsensusOutput| match output {
         ConsensusOutput::Broadcast(Message::Vote(vote)) if vote.by == by => Some(vote.content.clone()),
         _ => None,
@@ -146,7 +146,7 @@ pub fn votes(outputs: &[ConsensusOutput], by: PeerKey) -> Vec<Vote> {
     outputs.iter().filter_map(vote).collect()
 }
 
-pub fn records(outputs: &[ConsensusOutput]) -> Vec<WalRecord> {
+pub(super) fn records(outputs: &[ConsensusOutput]) -> Vec<WalRecord> {
     let record = |output: &ConsensusOutput| match output {
         ConsensusOutput::Persist { record, .. } => Some(record.clone()),
         _ => None,
@@ -154,14 +154,14 @@ pub fn records(outputs: &[ConsensusOutput]) -> Vec<WalRecord> {
     outputs.iter().filter_map(record).collect()
 }
 
-pub fn decision(outputs: &[ConsensusOutput]) -> Option<CertifiedBlock> {
+pub(super) fn decision(outputs: &[ConsensusOutput]) -> Option<CertifiedBlock> {
     outputs.iter().find_map(|output| match output {
         ConsensusOutput::Decided(certified) => Some(certified.clone()),
         _ => None,
     })
 }
 
-pub fn evidence(outputs: &[ConsensusOutput]) -> Vec<Evidence> {
+pub(super) fn evidence(outputs: &[ConsensusOutput]) -> Vec<Evidence> {
     let evidence = |output: &ConsensusOutput| match output {
         ConsensusOutput::Evidence(evidence) => Some(evidence.clone()),
         _ => None,
@@ -169,6 +169,6 @@ pub fn evidence(outputs: &[ConsensusOutput]) -> Vec<Evidence> {
     outputs.iter().filter_map(evidence).collect()
 }
 
-pub fn checks(outputs: &[ConsensusOutput]) -> usize {
+pub(super) fn checks(outputs: &[ConsensusOutput]) -> usize {
     outputs.iter().filter(|output| matches!(output, ConsensusOutput::CheckBlock { .. })).count()
 }

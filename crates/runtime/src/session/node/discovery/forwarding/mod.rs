@@ -120,7 +120,7 @@ pub(crate) struct Task {
 
 impl Task {
     /// Resolves when the answer is fresh. A network in which no router has ever opened a port is not searched again for that.
-    pub fn refresh(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn refresh(&self) -> impl Future<Output = ()> + use<> {
         let (questions, mut answer) = (self.questions.clone(), self.answer.clone());
         async move {
             let _ = answer.wait_for(|answer| *answer != RouterAnswer::Pending).await;
@@ -132,7 +132,7 @@ impl Task {
     }
 
     /// Removes the mappings.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         drop(self.stop);
         let _ = tokio::time::timeout(REMOVAL, self.task).await;
     }
@@ -178,7 +178,13 @@ fn address_behind_nat() -> Option<IpAddr> {
 
 impl Forwarding {
     /// Keeps the ports forwarded until the task is stopped. `seed` is the node's secret.
-    pub fn start(control: Control, router: Router, ports: &DataPorts, seed: &[u8; 32], when: When) -> Task {
+    pub(crate) fn start(
+        control: Control,
+        router: Router,
+        ports: &DataPorts,
+        seed: &[u8; 32],
+        when: When,
+    ) -> Task {
         let is_pending = when == When::Now && address_behind_nat().is_some_and(|own| ports.covers(own));
         let (sender, answer) =
             watch::channel(if is_pending { RouterAnswer::Pending } else { RouterAnswer::NotAsked });

@@ -38,7 +38,7 @@ pub(super) enum Held {
 
 impl Router {
     /// The first router of these searches that has a public address which agrees with `seen`, and that address.
-    pub async fn find(
+    pub(super) async fn find(
         searches: Vec<SearchOptions>,
         limit: Duration,
         seen: Option<IpAddr>,
@@ -81,7 +81,7 @@ impl Router {
     }
 
     /// Its public address, which must be `seen` if that is known.
-    pub async fn external(&self, seen: Option<IpAddr>) -> Result<IpAddr, Refusal> {
+    pub(super) async fn external(&self, seen: Option<IpAddr>) -> Result<IpAddr, Refusal> {
         match timeout(self.limit, self.gateway.get_external_ip()).await? {
             Ok(has) => check_external(has, seen),
             Err(GetExternalIpError::RequestError(error)) if is_silence(&error) => {
@@ -97,7 +97,7 @@ impl Router {
 
     /// Forwards an outer port `to` this machine: for [`LEASE`], or permanently if the router can do nothing else. Returns whether that has begun a
     /// new lease. Some routers refuse to repeat a mapping, which shows that it is still there, and then only a removal renews it.
-    pub async fn map(&mut self, port: Port, to: SocketAddr, held: Held) -> Result<bool, Refusal> {
+    pub(super) async fn map(&mut self, port: Port, to: SocketAddr, held: Held) -> Result<bool, Refusal> {
         let mut added = self.add(port, to).await?;
         if let Err(AddPortError::PortInUse) = added {
             if held == Held::Recently {
@@ -155,7 +155,7 @@ impl Router {
     }
 
     /// Removes a mapping; false if the router refuses or does not answer.
-    pub async fn unmap(&self, (protocol, port): Port) -> bool {
+    pub(super) async fn unmap(&self, (protocol, port): Port) -> bool {
         matches!(timeout(self.limit, self.gateway.remove_port(protocol, port)).await, Ok(Ok(())))
     }
 }
