@@ -9,7 +9,6 @@ use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::engine::{Batch, EngineError, EngineOptions};
 use crate::huggingface::MappedModel;
 use crate::model::{Family, Shape};
-use crate::optimizer::Optimizer;
 use crate::rng;
 use rand_chacha::rand_core::Rng;
 use std::time::{Duration, Instant};

@@ -16,12 +16,12 @@ pub(crate) struct Clock {
 
 impl Clock {
     /// A clock that starts now, with a drift in parts per million.
-    pub fn new(now: Time, drift: i32) -> Clock {
+    pub(crate) fn new(now: Time, drift: i32) -> Clock {
         Clock { origin: now, rate: RIGHT.saturating_add_signed(drift.clamp(-MOST, MOST)) }
     }
 
     /// The simulation time at which it started.
-    pub fn origin(&self) -> Time {
+    pub(crate) fn origin(&self) -> Time {
         self.origin
     }
 
@@ -32,7 +32,7 @@ impl Clock {
     }
 
     /// The first simulation time at which it reads `local`, so that a timer is never early.
-    pub fn moment(&self, local: Time) -> Time {
+    pub(crate) fn moment(&self, local: Time) -> Time {
         let passed = (u128::from(local.0) * u128::from(RIGHT)).div_ceil(u128::from(self.rate));
         self.origin + Span(passed.try_into().unwrap_or(u64::MAX))
     }

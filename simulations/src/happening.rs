@@ -56,7 +56,7 @@ pub(crate) enum Scheduled {
 
 impl Scheduled {
     /// Kind, subject and a few bytes: what the trace remembers.
-    pub fn trace(&self) -> (u8, usize, Cow<'_, [u8]>) {
+    pub(crate) fn trace(&self) -> (u8, usize, Cow<'_, [u8]>) {
         let nothing = Cow::Borrowed(&[][..]);
         match self {
             Scheduled::Start(peer) => (0, *peer, nothing),

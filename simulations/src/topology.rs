@@ -63,7 +63,7 @@ impl Overlay {
 
 impl Topology {
     /// The connections of peers of whom some have seats.
-    pub fn new(seed: u64, seats: &[bool], followers: &[bool]) -> Topology {
+    pub(crate) fn new(seed: u64, seats: &[bool], followers: &[bool]) -> Topology {
         let count = seats.len();
         if count <= MAX_FULL_MESH {
             return Topology { count, overlay: None };

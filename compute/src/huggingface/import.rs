@@ -1,9 +1,6 @@
 //! Imports a GPT-2 or Llama-style model from a folder that `transformers` or [`export`](super::export()) wrote.
 
 use super::error::HuggingFaceError;
-use super::export::Precision;
-use super::file::put;
-use super::weights::write_file;
 use super::{CONFIG, MappedModel, TOKENIZER, config, format};
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape};
 use std::path::{Path, PathBuf};

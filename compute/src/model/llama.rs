@@ -1,7 +1,7 @@
 //! The shape of a Llama: a [`DecoderShape`] with the usual settings, whose heads divide its width.
 
 use super::error::check_bounds;
-use super::{DecoderShape, Family, LanguageShape, ShapeError, Tensor};
+use super::{DecoderShape, ShapeError, Tensor};
 
 /// The dimensions of a Llama model.
 ///

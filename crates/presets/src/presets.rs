@@ -1,7 +1,6 @@
 //! A new session's hyperparameters: the model's preset, with the creator's overrides applied.
 
 use driftless_compute::Shape;
-use driftless_compute::huggingface::Imported;
 use driftless_engine_config::model_of;
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset};
 use driftless_protocol::method::codec::Codec;

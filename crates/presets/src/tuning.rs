@@ -1,6 +1,6 @@
 //! Default hyperparameters for fine-tuning, chosen so that a pretrained model does not forget.
 
-use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset, Training};
+use driftless_protocol::agreed::manifest::{Optimizer, Preset, Training};
 use driftless_protocol::method::MethodName;
 
 use crate::TermsError;

@@ -35,7 +35,7 @@ const AHEAD: u64 = DAY / 4;
 
 /// A direction of a peer's link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub(crate) enum Way {
     /// From the peer.
     Up,
     /// To the peer.
@@ -44,7 +44,7 @@ pub enum Way {
 
 /// A kind of scheduled write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Write {
+pub(crate) enum Write {
     /// The state.
     Snapshot,
     /// Local training state.
@@ -53,7 +53,7 @@ pub enum Write {
 
 /// What every peer sent, received and wrote lately.
 #[derive(Debug, Default)]
-pub struct Caps {
+pub(crate) struct Caps {
     /// By link: finished transfers, with their start times and sizes.
     lines: BTreeMap<(usize, Way), VecDeque<(Time, u64)>>,
     /// By receiver: blobs whose fetch it gave up.
@@ -75,7 +75,7 @@ impl Caps {
     ///
     /// # Errors
     /// The link exceeded its bandwidth.
-    pub fn carried(
+    pub(crate) fn carried(
         &mut self,
         line: (usize, Way),
         rate: u64,
@@ -132,14 +132,14 @@ impl Caps {
     }
 
     /// A blob was made.
-    pub fn made(&mut self, root: Hash) {
+    pub(crate) fn made(&mut self, root: Hash) {
         if !self.made.insert(root) {
             self.made_again.insert(root);
         }
     }
 
     /// A peer lost power, or some do not reach each other.
-    pub fn failed(&mut self, now: Time) {
+    pub(crate) fn failed(&mut self, now: Time) {
         self.failed = Some(now);
     }
 

@@ -19,7 +19,7 @@ use driftless_protocol::basics::time::Time;
 
 /// The latest time and head of every peer.
 #[derive(Debug, Default)]
-pub struct Clock {
+pub(super) struct Clock {
     peers: BTreeMap<PeerKey, Stand>,
 }
 
@@ -38,7 +38,7 @@ impl Clock {
     ///
     /// # Errors
     /// It already got one at a later time.
-    pub fn told(&mut self, key: PeerKey, now: Time) -> Result<(), String> {
+    pub(super) fn told(&mut self, key: PeerKey, now: Time) -> Result<(), String> {
         let stand = self.peers.entry(key).or_default();
         if now < stand.told {
             return Err(format!("the clock read {} us after reading {} us", now.0, stand.told.0));
@@ -51,7 +51,7 @@ impl Clock {
     ///
     /// # Errors
     /// If it ended later before.
-    pub fn stands(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
+    pub(super) fn stands(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
         let stand = self.peers.entry(key).or_default();
         if end < stand.end {
             return Err(format!("its chain shrank from height {} to {end}", stand.end));
@@ -67,7 +67,7 @@ impl Clock {
     }
 
     /// A peer's folder is an older copy, whose last block has this height.
-    pub fn restored(&mut self, key: PeerKey, height: Height) {
+    pub(super) fn restored(&mut self, key: PeerKey, height: Height) {
         self.peers.entry(key).or_default().durable = height;
     }
 
@@ -88,7 +88,7 @@ impl Clock {
     ///
     /// # Errors
     /// What goes back, or too far ahead.
-    pub fn block(before: &ControlPage, after: &ControlPage) -> Result<(), String> {
+    pub(super) fn block(before: &ControlPage, after: &ControlPage) -> Result<(), String> {
         let rolls_back =
             after.changes().iter().any(|(at, change)| *at == after.height && change.rollback().is_some());
         let most = if rolls_back { u32::MAX } else { 1 };

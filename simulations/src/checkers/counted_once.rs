@@ -9,7 +9,7 @@ use driftless_protocol::basics::identity::PeerKey;
 
 /// What the chain counted so far.
 #[derive(Debug, Default)]
-pub struct CountedOnce {
+pub(crate) struct CountedOnce {
     slots: BTreeSet<(PeerKey, Slot)>,
     /// Counted ranges of positions: first position and the one after the last.
     positions: BTreeMap<u64, u64>,

@@ -11,7 +11,7 @@ use driftless_protocol::basics::identity::Hash;
 
 /// The fold of all blocks seen so far.
 #[derive(Debug)]
-pub struct Fold {
+pub(crate) struct Fold {
     charter: Arc<Charter>,
     state: State,
     head: Hash,
@@ -21,19 +21,19 @@ pub struct Fold {
 impl Fold {
     /// Starts at genesis.
     #[must_use]
-    pub fn new(charter: Arc<Charter>, genesis: State) -> Fold {
+    pub(crate) fn new(charter: Arc<Charter>, genesis: State) -> Fold {
         Fold { head: charter.session, charter, state: genesis, aggregations: Arc::new([]) }
     }
 
     /// Its height.
     #[must_use]
-    pub fn height(&self) -> Height {
+    pub(crate) fn height(&self) -> Height {
         self.state.control.height
     }
 
     /// The folded state.
     #[must_use]
-    pub fn state(&self) -> &State {
+    pub(crate) fn state(&self) -> &State {
         &self.state
     }
 

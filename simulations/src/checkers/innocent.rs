@@ -7,7 +7,7 @@ use driftless_protocol::session::event::Record;
 
 /// The peers that may legitimately be banned or barred.
 #[derive(Debug, Default)]
-pub struct Innocent {
+pub(super) struct Innocent {
     liars: BTreeSet<PeerKey>,
     restored: BTreeSet<PeerKey>,
 }
@@ -15,12 +15,12 @@ pub struct Innocent {
 impl Innocent {
     /// A checker for a simulation in which these peers are Byzantine.
     #[must_use]
-    pub fn new(liars: BTreeSet<PeerKey>) -> Innocent {
+    pub(super) fn new(liars: BTreeSet<PeerKey>) -> Innocent {
         Innocent { liars, restored: BTreeSet::new() }
     }
 
     /// A peer comes back with an older copy of its folder.
-    pub fn restored(&mut self, key: PeerKey) {
+    pub(super) fn restored(&mut self, key: PeerKey) {
         self.restored.insert(key);
     }
 
@@ -28,7 +28,7 @@ impl Innocent {
     ///
     /// # Errors
     /// If one of them is honest.
-    pub fn convicted(&self, keys: &[PeerKey]) -> Result<(), String> {
+    pub(super) fn convicted(&self, keys: &[PeerKey]) -> Result<(), String> {
         match keys.iter().find(|key| !self.liars.contains(key)) {
             Some(key) => Err(format!("{} is honest but was banned", key.short())),
             None => Ok(()),

@@ -15,7 +15,7 @@ const AGE: u64 = 16;
 
 /// The slots of each stream that each member has missed since it was last counted there.
 #[derive(Debug)]
-pub struct Members {
+pub(super) struct Members {
     session: Hash,
     contributors: usize,
     /// An abandoned round of secure aggregation is held only against the sites that its roster lacks.
@@ -27,7 +27,7 @@ pub struct Members {
 
 impl Members {
     /// A checker for a session with this charter.
-    pub fn new(charter: &Charter) -> Members {
+    pub(super) fn new(charter: &Charter) -> Members {
         let contributors = usize::from(charter.manifest.max_contributors);
         let (session, masked) = (charter.session, charter.is_masked());
         // Invited members may miss a minute of timed rounds, up to 60 of them.

@@ -41,12 +41,12 @@ use one_digest::OneDigest;
 use seats::Seats;
 
 pub(crate) use caps::{Caps, Way, Write};
-pub use counted_once::CountedOnce;
-pub use fold::Fold;
+pub(crate) use counted_once::CountedOnce;
+pub(crate) use fold::Fold;
 pub(crate) use progress::{Progress, Terms};
-pub use quorum::Quorum;
+pub(crate) use quorum::Quorum;
 pub(crate) use secrecy::Secrecy;
-pub use signed_once::SignedOnce;
+pub(crate) use signed_once::SignedOnce;
 pub(crate) use stalls::{Closed, Stalls};
 
 /// An invariant that every simulation must satisfy.
@@ -182,7 +182,7 @@ impl Checkers {
 
     /// The certified state.
     #[must_use]
-    pub fn certified(&self) -> &State {
+    pub(crate) fn certified(&self) -> &State {
         self.fold.state()
     }
 
@@ -192,12 +192,12 @@ impl Checkers {
     }
 
     /// A peer's user copies its folder.
-    pub fn copied(&mut self, key: PeerKey) {
+    pub(crate) fn copied(&mut self, key: PeerKey) {
         self.signed_once.copied(key);
     }
 
     /// A peer comes back with an older copy of its folder, whose last block has this height.
-    pub fn restored(&mut self, key: PeerKey, height: Height) {
+    pub(crate) fn restored(&mut self, key: PeerKey, height: Height) {
         self.innocent.restored(key);
         self.signed_once.restored(key);
         self.progress.returns();
@@ -238,7 +238,7 @@ impl Checkers {
     ///
     /// # Errors
     /// It already got one at a later time.
-    pub fn told(&mut self, key: PeerKey, now: Time) -> Result<(), Broken> {
+    pub(crate) fn told(&mut self, key: PeerKey, now: Time) -> Result<(), Broken> {
         self.clock.told(key, now).map_err(|what| Promise::Clock.broken(what))
     }
 
@@ -340,7 +340,7 @@ impl Checkers {
     ///
     /// # Errors
     /// A collection exceeds its bound.
-    pub fn holds(session: &Session, inputs: u32) -> Result<(), Broken> {
+    pub(crate) fn holds(session: &Session, inputs: u32) -> Result<(), Broken> {
         if !inputs.is_multiple_of(EVERY) {
             return Ok(());
         }
@@ -370,7 +370,7 @@ impl Checkers {
     }
 
     /// A message of a peer's reached another.
-    pub fn heard(&mut self, from: PeerKey, message: &Message) {
+    pub(crate) fn heard(&mut self, from: PeerKey, message: &Message) {
         if self.signed_once.listens_to(&from) {
             let generation = self.generation_of(message);
             self.signed_once.heard(from, generation, message);
@@ -381,7 +381,7 @@ impl Checkers {
     ///
     /// # Errors
     /// It contradicts one that the peer sent before.
-    pub fn sent(&mut self, by: PeerKey, message: &Message) -> Result<(), Broken> {
+    pub(crate) fn sent(&mut self, by: PeerKey, message: &Message) -> Result<(), Broken> {
         let generation = self.generation_of(message);
         let signed = self.signed_once.observe(by, generation, message);
         signed.map_err(|what| Promise::SignedOnce.broken(what))

@@ -5,7 +5,7 @@ use driftless_protocol::basics::identity::Hash;
 
 /// Block hash and state digest of every height, from 1 on.
 #[derive(Debug)]
-pub struct OneDigest {
+pub(super) struct OneDigest {
     genesis: Hash,
     chain: Vec<(Hash, Hash)>,
 }
@@ -13,7 +13,7 @@ pub struct OneDigest {
 impl OneDigest {
     /// A chain that starts at a genesis state of this digest.
     #[must_use]
-    pub fn new(genesis: Hash) -> OneDigest {
+    pub(super) fn new(genesis: Hash) -> OneDigest {
         OneDigest { genesis, chain: Vec::new() }
     }
 
@@ -38,7 +38,7 @@ impl OneDigest {
     ///
     /// # Errors
     /// If it is not the certified one.
-    pub fn compare(&self, height: Height, digest: Hash) -> Result<(), String> {
+    pub(super) fn compare(&self, height: Height, digest: Hash) -> Result<(), String> {
         let expected = match height {
             0 => Some(self.genesis),
             _ => self.chain.get(height as usize - 1).map(|(_, digest)| *digest),

@@ -37,7 +37,7 @@ use driftless_protocol::basics::time::{Span, Time};
 
 /// The parameters of a simulation that determine the bound.
 #[derive(Debug, Clone, Copy)]
-pub struct Terms {
+pub(crate) struct Terms {
     /// The manifest's.
     pub heartbeat: Span,
     /// How long a message travels at most.
@@ -56,7 +56,7 @@ pub struct Terms {
 
 /// The deadline for the next height.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     terms: Terms,
     decided: Time,
     disturbed: Time,
@@ -71,7 +71,7 @@ pub struct Progress {
 
 impl Progress {
     /// A checker for these parameters, with `spare` seats more than the quorum needs.
-    pub fn new(terms: Terms, spare: usize) -> Progress {
+    pub(crate) fn new(terms: Terms, spare: usize) -> Progress {
         let start = Time(0);
         let mut progress = Progress {
             terms,
@@ -87,7 +87,7 @@ impl Progress {
     }
 
     /// A height was decided. From now on the quorum can spare `spare` seats.
-    pub fn decided(&mut self, now: Time, spare: usize) {
+    pub(crate) fn decided(&mut self, now: Time, spare: usize) {
         let since = self.decided.max(self.disturbed);
         let gap = now.since(since).0.saturating_mul(1000) / self.due.since(since).0.max(1);
         self.fullest = self.fullest.max(gap);
@@ -108,7 +108,7 @@ impl Progress {
     }
 
     /// When the next height comes at the latest.
-    pub fn due(&self) -> Time {
+    pub(crate) fn due(&self) -> Time {
         self.due
     }
 
@@ -118,7 +118,7 @@ impl Progress {
     }
 
     /// Describes an overdue height, given that `able` of the `seats` can decide.
-    pub fn late(&self, now: Time, able: usize, seats: usize) -> String {
+    pub(crate) fn late(&self, now: Time, able: usize, seats: usize) -> String {
         let seconds = now.since(self.decided).0 as f64 / 1e6;
         let disturbed = now.since(self.disturbed).0 as f64 / 1e6;
         format!(

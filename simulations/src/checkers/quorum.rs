@@ -10,7 +10,7 @@ use driftless_protocol::basics::wire;
 
 /// Certificates seen so far.
 #[derive(Debug)]
-pub struct Quorum {
+pub(crate) struct Quorum {
     session: Hash,
     rule: QuorumRule,
     right: BTreeSet<Hash>,
@@ -19,7 +19,7 @@ pub struct Quorum {
 impl Quorum {
     /// A session whose seats decide by this rule.
     #[must_use]
-    pub fn new(session: Hash, rule: QuorumRule) -> Quorum {
+    pub(crate) fn new(session: Hash, rule: QuorumRule) -> Quorum {
         Quorum { session, rule, right: BTreeSet::new() }
     }
 

@@ -21,7 +21,7 @@ const STEADY: u32 = 4;
 
 /// The voters and their attendance.
 #[derive(Debug)]
-pub struct Seats {
+pub(super) struct Seats {
     session: Hash,
     committee: Committee,
     has_quick_seats: bool,
@@ -34,7 +34,7 @@ pub struct Seats {
 
 impl Seats {
     /// A checker for a session with this charter.
-    pub fn new(charter: &Charter) -> Seats {
+    pub(super) fn new(charter: &Charter) -> Seats {
         let (session, committee) = (charter.session, charter.manifest.committee.clone());
         let owner = charter.manifest.owner.filter(|_| charter.features.recovery);
         Seats {

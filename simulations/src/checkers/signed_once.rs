@@ -17,7 +17,7 @@ enum Subject {
 
 /// Everything that left honest peers: key and subject to content.
 #[derive(Debug, Default)]
-pub struct SignedOnce {
+pub(crate) struct SignedOnce {
     said: BTreeMap<(PeerKey, u32, Subject), Hash>,
     /// For peers that may come back with an older folder, the statements that reached another peer. The
     /// rest can neither be reported back to them nor used against them.
@@ -26,12 +26,12 @@ pub struct SignedOnce {
 
 impl SignedOnce {
     /// A peer's folder is copied.
-    pub fn copied(&mut self, key: PeerKey) {
+    pub(crate) fn copied(&mut self, key: PeerKey) {
         self.heard.entry(key).or_default();
     }
 
     /// The copy takes the folder's place.
-    pub fn restored(&mut self, key: PeerKey) {
+    pub(crate) fn restored(&mut self, key: PeerKey) {
         let heard = self.heard.remove(&key).unwrap_or_default();
         self.said
             .retain(|(by, generation, subject), _| *by != key || heard.contains(&(*generation, *subject)));
@@ -49,7 +49,7 @@ impl SignedOnce {
     }
 
     /// A statement of `by` reached another peer.
-    pub fn heard(&mut self, by: PeerKey, generation: u32, message: &Message) {
+    pub(crate) fn heard(&mut self, by: PeerKey, generation: u32, message: &Message) {
         if let Some((author, subject, _)) = statement(message)
             && author == by
             && let Some(heard) = self.heard.get_mut(&by)

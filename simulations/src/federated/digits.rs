@@ -152,12 +152,6 @@ fn labels(table: &Table) -> Vec<usize> {
     }
 }
 
-/// The rows of each client, given the class of each row.
-#[must_use]
-pub(crate) fn share_of(classes: &[usize], parts: Parts, seed: u64) -> Vec<Vec<usize>> {
-    share(classes, parts, &mut Random::new(seed, "who has which digits"))
-}
-
 /// The rows of each client.
 fn share(labels: &[usize], parts: Parts, random: &mut Random) -> Vec<Vec<usize>> {
     let shares = match parts {

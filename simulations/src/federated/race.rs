@@ -14,7 +14,7 @@ use crate::random::Random;
 /// Seconds after which a run is given up.
 const MOST_SECONDS: f64 = 900.0;
 /// Local steps of all but FedCompass, which gives as many at most.
-pub const STEPS: u32 = 60;
+pub(crate) const STEPS: u32 = 60;
 /// Updates that FedBuff waits for.
 const BUFFER: usize = 3;
 /// The mean time of a step.
@@ -35,6 +35,7 @@ pub enum Speeds {
 
 /// The scheduling algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::enum_variant_names, reason = "these are the names in the papers")]
 pub enum Schedulers {
     /// Li et al. 2024.
     FedCompass,
@@ -142,7 +143,7 @@ impl Race {
     ///
     /// # Errors
     /// A description of the failure.
-    pub fn run(&self, seed: u64, seconds: f64) -> Result<Course, String> {
+    pub(crate) fn run(&self, seed: u64, seconds: f64) -> Result<Course, String> {
         let (digits, w) = Digits::new(self.parts, seed)?;
         let hyper = self.hyper.then(|| Rate::global(Signal::Cosine));
         let clients = Clients::new(self.speeds, seed);

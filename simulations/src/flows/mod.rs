@@ -120,7 +120,7 @@ pub(crate) struct Flows<T> {
 }
 
 impl<T> Flows<T> {
-    pub fn new(access: Vec<Access>) -> Flows<T> {
+    pub(crate) fn new(access: Vec<Access>) -> Flows<T> {
         Flows {
             peers: access.iter().map(|_| Queues::default()).collect(),
             rates: Rates::new(&access),

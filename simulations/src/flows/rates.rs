@@ -62,7 +62,7 @@ pub(super) struct Rates {
 }
 
 impl Rates {
-    pub fn new(access: &[Access]) -> Rates {
+    pub(super) fn new(access: &[Access]) -> Rates {
         let link = |rate: Option<u64>| Link { capacity: rate.unwrap_or(u64::MAX), ..Link::default() };
         let links = access.iter().flat_map(|access| [link(access.up), link(access.down)]).collect();
         Rates { links, transfers: Vec::new(), region: Vec::new(), filling: 0, limits: BinaryHeap::new() }
@@ -91,7 +91,7 @@ impl Rates {
         self.include(if urgency(up) >= urgency(down) { up } else { down });
     }
 
-    pub fn remove(&mut self, key: Key) {
+    pub(super) fn remove(&mut self, key: Key) {
         let Transfer { links, rate, .. } = self.transfers[key.index];
         for index in links {
             let link = &mut self.links[index];
@@ -106,7 +106,7 @@ impl Rates {
     }
 
     /// Computes the rates that may have changed, and reports each with its transfer's index.
-    pub fn update(&mut self, mut report: impl FnMut(usize, u64)) {
+    pub(super) fn update(&mut self, mut report: impl FnMut(usize, u64)) {
         self.grow(|link| link.saturated);
         loop {
             self.fill();

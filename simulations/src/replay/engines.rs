@@ -14,7 +14,7 @@ pub(super) struct Engines<'a> {
 
 impl Engines<'_> {
     /// Refuses sessions in which more than the chain decides what a peer computes.
-    pub fn of(folder: &SessionFolder) -> Result<Engines<'_>, ReplayError> {
+    pub(super) fn of(folder: &SessionFolder) -> Result<Engines<'_>, ReplayError> {
         let manifest = &folder.charter.manifest;
         let no = |what: &'static str| Err(ReplayError::Unfit(what));
         if manifest.data.is_private() {
@@ -56,7 +56,7 @@ impl Engines<'_> {
     }
 
     /// An engine on this many threads.
-    pub fn engine(&self, threads: usize) -> Result<CpuEngine, ReplayError> {
+    pub(super) fn engine(&self, threads: usize) -> Result<CpuEngine, ReplayError> {
         let made = CpuEngine::on_files(&self.folder.charter, &self.folder.texts(), threads);
         made.map_err(|error| ReplayError::Engine(error.to_string()))
     }

@@ -22,7 +22,7 @@ const STEP: Span = Span::millis(1);
 
 /// What a peer announces.
 #[derive(Debug, Clone)]
-pub struct Contribution {
+pub(super) struct Contribution {
     /// Its blob.
     pub bytes: Vec<u8>,
     /// The blob's name.
@@ -32,7 +32,7 @@ pub struct Contribution {
 }
 
 /// A peer that trains again as it did.
-pub struct Peer {
+pub(super) struct Peer {
     /// Its key.
     pub key: PeerKey,
     training: Training,
@@ -48,7 +48,7 @@ impl Peer {
     ///
     /// # Errors
     /// An engine that does not fit the session's layout.
-    pub fn new(
+    pub(super) fn new(
         charter: &Arc<Charter>,
         key: PeerKey,
         engine: CpuEngine,
@@ -111,12 +111,12 @@ impl Peer {
 
     /// What it announced for an open slot.
     #[must_use]
-    pub fn contribution(&self, slot: Slot) -> Option<&Contribution> {
+    pub(super) fn contribution(&self, slot: Slot) -> Option<&Contribution> {
         self.announced.get(&slot)
     }
 
     /// The certificate of `block`, which led to `ground`, arrives.
-    pub fn apply(&mut self, block: &Block, ground: Ground<'_>) {
+    pub(super) fn apply(&mut self, block: &Block, ground: Ground<'_>) {
         let me = ground.state.control.index_of(&self.key);
         let closings = block.closings().map(|closing| {
             let mine = closing.counted.iter().any(|counted| Some(usize::from(counted.member)) == me);

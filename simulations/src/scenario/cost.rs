@@ -34,7 +34,7 @@ impl CostForm {
         (layers as u16).next_multiple_of(fragments.max(1))
     }
 
-    pub fn model(&self) -> Result<CostModel, ScenarioError> {
+    pub(super) fn model(&self) -> Result<CostModel, ScenarioError> {
         if !(1..=MAX_PARAMETERS).contains(&self.parameters) {
             return Err(wrong("cost-model.parameters", format!("must be 1 to {MAX_PARAMETERS}")));
         }

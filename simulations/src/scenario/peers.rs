@@ -162,7 +162,7 @@ const MAX_DRIFT: u32 = 500;
 
 impl PeersForm {
     /// The peers of this group, the `index`-th.
-    pub fn peers(
+    pub(super) fn peers(
         &self,
         random: &mut Random,
         engine: &EngineKind,
@@ -238,7 +238,7 @@ impl PeersForm {
     }
 
     /// Sets the clocks of these peers.
-    pub fn clocks(&self, random: &mut Random, peers: &mut [PeerSetup]) {
+    pub(super) fn clocks(&self, random: &mut Random, peers: &mut [PeerSetup]) {
         let most = i64::from(self.drift_ppm);
         for peer in peers {
             let drift = random.below(2 * most.unsigned_abs() + 1) as i64 - most;

@@ -83,7 +83,7 @@ pub(crate) struct Transfers {
 }
 
 impl Transfers {
-    pub fn new(access: Vec<Access>) -> Transfers {
+    pub(crate) fn new(access: Vec<Access>) -> Transfers {
         Transfers {
             priorities: vec![None; access.len()],
             fastest: access.clone(),

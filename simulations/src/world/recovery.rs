@@ -17,8 +17,7 @@ impl Fault {
     /// The owner rolls back to a height, as soon as it is up and has passed it. Schedule it before that height is certified.
     #[must_use]
     pub fn rollback(height: Height) -> Fault {
-        let mut rollback = Rollback::default();
-        rollback.height = height;
+        let rollback = Rollback { height, ..Rollback::default() };
         Fault::Change(Change::Rollback(rollback))
     }
 }

@@ -6,23 +6,23 @@ use driftless_protocol::session::event::{Ending, Event};
 use driftless_sim::{Setup, World};
 
 /// A moment this many milliseconds after the start.
-pub fn at(millis: u64) -> Time {
+pub(crate) fn at(millis: u64) -> Time {
     Time(Span::millis(millis).0)
 }
 
 /// Whether every peer's session ended.
-pub fn all_ended(world: &World) -> bool {
+pub(crate) fn all_ended(world: &World) -> bool {
     world.peers().iter().all(|peer| peer.ending().is_some())
 }
 
 /// A simulation at its start.
-pub fn world(setup: Setup) -> World {
+pub(crate) fn world(setup: Setup) -> World {
     World::new(setup).expect("valid terms")
 }
 
 /// Runs a simulation until all peers ended; they must all be complete within `limit` virtual seconds, at
 /// the certified state.
-pub fn complete(world: &mut World, limit: u64) {
+pub(crate) fn complete(world: &mut World, limit: u64) {
     let done = world.run_until(at(limit * 1000), all_ended).unwrap_or_else(|violation| panic!("{violation}"));
     assert!(done, "not at the end after {limit} s\n{}", report(world));
     let end = Some((world.certified().control.height, world.certified().digest()));
@@ -32,12 +32,12 @@ pub fn complete(world: &mut World, limit: u64) {
 }
 
 /// Runs a simulation until `limit` virtual milliseconds, or until `done`.
-pub fn until(world: &mut World, limit: u64, done: impl FnMut(&World) -> bool) -> bool {
+pub(crate) fn until(world: &mut World, limit: u64, done: impl FnMut(&World) -> bool) -> bool {
     world.run_until(at(limit), done).unwrap_or_else(|violation| panic!("{violation}"))
 }
 
 /// The last events of every peer.
-pub fn report(world: &World) -> String {
+pub(crate) fn report(world: &World) -> String {
     let mut text = format!("{:.3} s\n", world.now().0 as f64 / 1e6);
     for (index, peer) in world.peers().iter().enumerate() {
         let status = peer.session().map(|session| session.status());
@@ -52,19 +52,19 @@ pub fn report(world: &World) -> String {
 }
 
 /// All closings of stream 0 on the chain of peer 0.
-pub fn closings(world: &World) -> Vec<Closing> {
+pub(crate) fn closings(world: &World) -> Vec<Closing> {
     closings_of(world, 0)
 }
 
 /// All closings of a stream on the chain of peer 0.
-pub fn closings_of(world: &World, stream: usize) -> Vec<Closing> {
+pub(crate) fn closings_of(world: &World, stream: usize) -> Vec<Closing> {
     let blocks = world.peers()[0].disk().blocks().values();
     let closings = blocks.flat_map(|certified| certified.block.closings().cloned().collect::<Vec<_>>());
     closings.filter(|closing| usize::from(closing.slot.stream) == stream).collect()
 }
 
 /// Every contribution of a peer to stream 0, if its index among the members never changed.
-pub fn counted(world: &World, peer: usize) -> Vec<Counted> {
+pub(crate) fn counted(world: &World, peer: usize) -> Vec<Counted> {
     let mut keys: Vec<_> = world.peers().iter().map(|peer| peer.key).collect();
     keys.sort_unstable();
     let index = keys.iter().position(|key| *key == world.peers()[peer].key);
@@ -73,6 +73,6 @@ pub fn counted(world: &World, peer: usize) -> Vec<Counted> {
 }
 
 /// Whether a peer ever emitted such an event.
-pub fn has_event(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> bool {
+pub(crate) fn has_event(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> bool {
     world.peers()[peer].events().iter().any(|(_, event)| wanted(event))
 }

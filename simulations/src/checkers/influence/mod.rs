@@ -44,13 +44,13 @@ const SHARE: usize = 4;
 
 /// The checker, with the configuration that sets the limits.
 #[derive(Debug)]
-pub struct Influence {
+pub(super) struct Influence {
     charter: Arc<Charter>,
 }
 
 /// A block, what it follows and what it led to.
 #[derive(Debug, Clone, Copy)]
-pub struct Step<'a> {
+pub(super) struct Step<'a> {
     /// The control page before it.
     pub before: &'a ControlPage,
     /// The block.
@@ -63,7 +63,7 @@ pub struct Step<'a> {
 
 impl Influence {
     /// A checker for a session with this charter.
-    pub fn new(charter: Arc<Charter>) -> Influence {
+    pub(super) fn new(charter: Arc<Charter>) -> Influence {
         Influence { charter }
     }
 

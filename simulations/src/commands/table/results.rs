@@ -35,7 +35,7 @@ pub(super) struct Results<O = Outcome> {
 impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
     /// Opens the file. A truncated line is skipped; a file with other content is refused and left
     /// unchanged.
-    pub fn open(path: &Path) -> io::Result<Results<O>> {
+    pub(super) fn open(path: &Path) -> io::Result<Results<O>> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (mut text, mut runs) = (String::new(), Vec::new());
         file.read_to_string(&mut text)?;
@@ -60,7 +60,7 @@ impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
     ///
     /// # Errors
     /// There is none, and it may not be trained.
-    pub fn find(&self, session: Hash, fingerprint: Hash) -> Result<Option<O>, String> {
+    pub(super) fn find(&self, session: Hash, fingerprint: Hash) -> Result<Option<O>, String> {
         let mut stored = self.runs.iter().filter(|run| run.session == session);
         if let Some(run) = stored.clone().find(|run| run.fingerprint == Some(fingerprint)) {
             return Ok(Some(run.outcome.clone()));

@@ -152,7 +152,7 @@ impl Trace {
     ///
     /// # Errors
     /// Settings that the schedule does not have.
-    pub fn replay(&self) -> Result<Difference, TraceError> {
+    pub(crate) fn replay(&self) -> Result<Difference, TraceError> {
         let mut replay = Replay::new(self, self.rules()?);
         let mut difference = Difference::default();
         let begun: Vec<Value> = (0..self.clients.len()).map(|at| replay.dispatch(at, 0.0)).collect();

@@ -242,8 +242,8 @@ fn documents_get_bos_and_eos_and_stay_plain_text_if_that_changes_nothing() {
     let model = Model::chatml();
     let paths = [model.write("a.txt", "Text")];
     let needs_tokens = |reads, token_datasets| {
-        let mut features = driftless_protocol::agreed::manifest::Features::default();
-        features.token_datasets = token_datasets;
+        let features =
+            driftless_protocol::agreed::manifest::Features { token_datasets, ..Default::default() };
         Dataset::new(&paths, &[], reads).unwrap().under(features).needs_tokens().unwrap()
     };
     assert!(needs_tokens(model.reads(), true) && !needs_tokens(model.reads(), false));
