@@ -377,3 +377,26 @@ async fn a_joiner_exchanges_files_only_with_peers_that_have_the_manifest() {
         peer.node.shutdown().await;
     }
 }
+
+/// A joiner that was still connected to its relay did not notice that it had lost the peer behind it. If that peer came back
+/// quickly, the broken transfer counted as a fruitless attempt, and two of those ended the download.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn losing_its_source_is_an_outage_for_a_joiner_that_stays_connected_to_a_relay() {
+    let folder = tempfile::tempdir().unwrap();
+    let ward = create_invited(folder.path()).await;
+    let (joiner, relay) =
+        (start(folder.path().join("joiner")).await, start(folder.path().join("relay")).await);
+    relay.node.inner.control.dial(joiner.address.clone(), None);
+    joiner.node.inner.router.connected().wait_for(|peers| !peers.is_empty()).await.unwrap();
+    assert_eq!(joiner.node.connected(), [relay.node.key()]);
+
+    let invitation = ward.creator.node.invitation(ward.session, &ward.running.status.borrow()).unwrap();
+    let (source, reports) = (ward.signer.key(), std::sync::Mutex::new(Vec::new()));
+    let report = |has_begun| reports.lock().unwrap().push(has_begun);
+    let (peer, was_outage) = joiner.node.await_peers(&invitation, source, &report).await.unwrap();
+    assert_eq!((peer, was_outage, reports.into_inner().unwrap()), (source, true, vec![true, false]));
+    drop(ward.running);
+    for peer in [joiner, relay, ward.creator] {
+        peer.node.shutdown().await;
+    }
+}

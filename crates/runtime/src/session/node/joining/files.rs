@@ -296,7 +296,7 @@ impl Node {
 
     /// Dials the invitation's peers for as long as it takes. Returns one that has the session, and whether there was an outage.
     /// Losing the connection with the `last` such peer is one, even if a relay stays connected.
-    async fn await_peers(
+    pub(in crate::session::node) async fn await_peers(
         &self,
         invitation: &Invitation,
         last: PeerKey,
