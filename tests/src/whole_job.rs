@@ -166,9 +166,8 @@ fn a_job_continues_for_an_epoch_on_other_data_and_from_its_adapter() {
     };
     let loss =
         |session: &str, data: &str| json(&format!("eval {session} --data {data}"))["loss"].as_f64().unwrap();
-    // With the default codec, rounds follow the clock. A fast machine then ends so small a job in two of them, which carry
-    // too little of what it has learned. With this one, every round has two steps.
-    let recipe = "--lora 4 --learning-rate 2e-2 --batch 2 --period 2 --codec f32 --seed 1";
+    // With `--seed`, a lone peer waits for each certificate, so every round has two steps on a machine of any speed.
+    let recipe = "--lora 4 --learning-rate 2e-2 --batch 2 --period 2 --seed 1";
     let first = train(&format!("one --from model --data chats.jsonl --epochs 2 {recipe}"));
     let second = train("two --from one --epochs 1");
     let (epoch, round) = (90 * 16, 2 * 2 * 16);
