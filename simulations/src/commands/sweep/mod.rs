@@ -149,8 +149,10 @@ fn warn_about_ineffective_axes(axes: &[Axis], runs: &[Finished]) {
 
 /// A release without a record has written the report and its `figures` if the folder has a table of runs and their page.
 fn open_report(out: &Path, figures: &[&str]) -> std::io::Result<Destination> {
+    // Most releases escape the slash.
+    let links_to_runs = |page: String| page.contains("/report.html") || page.contains("&#x2f;report.html");
     let is_sweep = out.join("sweep.csv").is_file()
-        && std::fs::read_to_string(out.join("index.html")).is_ok_and(|page| page.contains("/report.html"));
+        && std::fs::read_to_string(out.join("index.html")).is_ok_and(links_to_runs);
     Ok(Destination::open(out)?
         .with_earlier(|name| is_sweep && (REPORT.contains(&name) || figures.contains(&name))))
 }
