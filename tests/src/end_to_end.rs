@@ -30,6 +30,7 @@
 //! | `private_data` | two sites train on texts that stay where they are |
 //! | `reach` | an open port publishes no session unasked, and the commands agree on who can reach a node |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
+//! | `releases` | the data folders that each release wrote are verified, read, exported and continued |
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `same_settings` | `plan`, `new` and the simulator describe one session, whose default length fits its data |
 //! | `fedcompass` | FedCompass: sites of any speed, a coordinator that is killed |
@@ -75,6 +76,7 @@ mod privacy;
 mod private_data;
 mod reach;
 mod real_and_simulated;
+mod releases;
 mod restricted_networks;
 mod same_settings;
 mod sites;
