@@ -47,6 +47,8 @@ pub fn read_shape(directory: &Path) -> Result<Shape, HuggingFaceError> {
 /// Fails if the file cannot be written.
 #[cfg(test)]
 pub(crate) fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<(), HuggingFaceError> {
+    use super::{export::Precision, file::put, weights::write_file};
+
     let is_short = parameters.iter().all(|value| value.to_bits() & 0xffff == 0);
     let precision = if is_short { Precision::Bf16 } else { Precision::F32 };
     put(path, |path| write_file(path, &shape.tensors(), &|range| parameters[range].into(), precision, ""))
