@@ -13,7 +13,6 @@ pub use options::EngineOptions;
 use crate::checkpoint::{self, CheckpointError, Layout};
 use crate::cpu::{CpuEngine, Score};
 use crate::gpu::GpuEngine;
-use crate::huggingface::MappedModel;
 use crate::model::{Shape, Tensor, TrainedShape};
 use std::ops::Range;
 use std::sync::Arc;
@@ -84,7 +83,7 @@ impl Engine {
 
     /// The tensor table, in buffer order.
     #[must_use]
-    pub fn tensors(&self) -> &[Tensor] {
+    pub(crate) fn tensors(&self) -> &[Tensor] {
         match self {
             Engine::Cpu(engine) => engine.tensors(),
             Engine::Gpu(engine) => engine.tensors(),
@@ -122,7 +121,7 @@ impl Engine {
     ///
     /// # Panics
     /// If `into` is not as long as the parameters.
-    pub fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
+    pub(crate) fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         match self {
             Engine::Cpu(engine) => engine.gradient(batch, into),
             Engine::Gpu(engine) => engine.gradient(batch, into),
@@ -134,7 +133,7 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if there are no samples, they do not fit the model, the loss is not finite, or the GPU is lost.
-    pub fn loss(&mut self, batch: Batch<'_>) -> Result<f64, EngineError> {
+    pub(crate) fn loss(&mut self, batch: Batch<'_>) -> Result<f64, EngineError> {
         match self {
             Engine::Cpu(engine) => engine.loss(batch),
             Engine::Gpu(engine) => engine.loss(batch),
@@ -213,22 +212,11 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::set_base`], for a model in its file. The CPU reads it from there.
-    ///
-    /// # Panics
-    /// If `base` has the wrong number of parameters.
-    pub fn map_base(&mut self, base: MappedModel) {
-        match self {
-            Engine::Cpu(engine) => engine.map_base(base.into()),
-            Engine::Gpu(engine) => engine.map_base(&base),
-        }
-    }
-
     /// Saves the parameters and the optimizer as a checkpoint, which either engine can load.
     ///
     /// # Errors
     /// Fails if the GPU is lost.
-    pub fn save(&mut self) -> Result<Vec<u8>, EngineError> {
+    pub(crate) fn save(&mut self) -> Result<Vec<u8>, EngineError> {
         let mut bytes = Vec::with_capacity(Layout::of(self.trained(), self.options()).bytes());
         self.save_to(&mut |part| bytes.extend_from_slice(part))?;
         Ok(bytes)
@@ -250,7 +238,7 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
-    pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
+    pub(crate) fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         self.load_from(bytes.len(), checkpoint::reader(bytes))
     }
 

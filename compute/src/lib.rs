@@ -54,7 +54,7 @@ mod smoothness;
 mod trainer;
 
 pub use checkpoint::CheckpointError;
-pub use cpu::{CpuEngine, SHARDS, merged};
+pub use cpu::{CpuEngine, SHARDS};
 pub use data::sequences;
 pub use data::shards;
 pub use data::shuffled_index;
@@ -65,7 +65,7 @@ pub use data::{
 pub use ending::give_up;
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
 pub use gpu::bench as gpu_bench;
-pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
+pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation};
 pub use gpu::{DetectedGpu, allow_cooperative_matrices, cooperative_matrices_are_allowed, detect_gpus};
 pub use gpu::{GpuMemory, GpuStage, SharedBudget};
 pub use model::{

@@ -76,12 +76,12 @@ impl Disk {
 
     /// What a copy of all files holds.
     #[must_use]
-    pub fn copy(&self) -> Disk {
+    pub(crate) fn copy(&self) -> Disk {
         Disk { durable: self.durable.clone(), tail: Vec::new() }
     }
 
     /// Simulates a power cut: a prefix of the unsynced writes may have reached the disk.
-    pub fn crash(&mut self, random: &mut Random) {
+    pub(crate) fn crash(&mut self, random: &mut Random) {
         let kept = random.below(self.tail.len() as u64 + 1) as usize;
         let tail = std::mem::take(&mut self.tail);
         tail.into_iter().take(kept).for_each(|written| self.durable.receive(written));
@@ -120,19 +120,19 @@ impl Disk {
     /// Whether a blob came over the data plane or was made here. (A page that is fetched may become one of an
     /// own snapshot meanwhile.)
     #[must_use]
-    pub fn received(&self, root: &Hash) -> bool {
+    pub(crate) fn received(&self, root: &Hash) -> bool {
         self.durable.blobs.contains_key(root)
     }
 
     /// Drops blobs that are not needed any more.
-    pub fn forget(&mut self, roots: &[Hash]) {
+    pub(crate) fn forget(&mut self, roots: &[Hash]) {
         roots.iter().for_each(|root| {
             self.durable.blobs.remove(root);
         });
     }
 
     /// Snapshots below `from` may go.
-    pub fn retain(&mut self, from: Height) {
+    pub(crate) fn retain(&mut self, from: Height) {
         self.durable.retain = Some(from);
     }
 

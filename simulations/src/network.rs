@@ -91,7 +91,7 @@ impl Network {
     }
 
     /// Partitions the peers into groups that cannot reach each other, with one group number per peer.
-    pub fn part(&mut self, groups: Vec<u32>) {
+    pub(crate) fn part(&mut self, groups: Vec<u32>) {
         self.groups = groups;
     }
 
@@ -102,7 +102,7 @@ impl Network {
 
     /// Whether two peers are in one part of the network.
     #[must_use]
-    pub fn joins(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn joins(&self, a: usize, b: usize) -> bool {
         self.groups.get(a) == self.groups.get(b)
     }
 
@@ -118,7 +118,7 @@ impl Network {
     }
 
     /// How long each copy of a message travels that arrives: none if it is lost.
-    pub fn message(&mut self, from: usize, to: usize) -> impl Iterator<Item = Span> + use<> {
+    pub(crate) fn message(&mut self, from: usize, to: usize) -> impl Iterator<Item = Span> + use<> {
         let link = self.link(from, to);
         let arrives = self.joins(from, to) && !self.random.chance(link.loss);
         let first = arrives.then(|| self.delay(from, to));
@@ -147,7 +147,7 @@ impl Network {
 
     /// The latency of a link without jitter.
     #[must_use]
-    pub fn latency(&self, from: usize, to: usize) -> Span {
+    pub(crate) fn latency(&self, from: usize, to: usize) -> Span {
         self.link(from, to).latency
     }
 

@@ -19,12 +19,12 @@ impl Random {
 
     /// 32 bytes that follow from seed and purpose: secret keys and the like.
     #[must_use]
-    pub fn key(seed: u64, purpose: &str) -> [u8; 32] {
+    pub(crate) fn key(seed: u64, purpose: &str) -> [u8; 32] {
         Hash::of(format!("driftless-sim/{seed}/{purpose}").as_bytes()).0
     }
 
     /// The underlying generator, for distributions from other crates.
-    pub fn rng(&mut self) -> &mut ChaCha8Rng {
+    pub(crate) fn rng(&mut self) -> &mut ChaCha8Rng {
         &mut self.0
     }
 
@@ -52,20 +52,20 @@ impl Random {
     }
 
     /// The numbers below `count` in a random order.
-    pub fn order(&mut self, count: usize) -> Vec<usize> {
+    pub(crate) fn order(&mut self, count: usize) -> Vec<usize> {
         let mut order: Vec<usize> = (0..count).collect();
         (1..count).rev().for_each(|last| order.swap(last, self.below(last as u64 + 1) as usize));
         order
     }
 
     /// A span that is longer or shorter by up to this many thousandths.
-    pub fn around(&mut self, span: Span, per_mille: u32) -> Span {
+    pub(crate) fn around(&mut self, span: Span, per_mille: u32) -> Span {
         let most = span.0.saturating_mul(per_mille.into()) / 1000;
         Span(span.0.saturating_sub(most) + self.below(2 * most + 1))
     }
 
     /// A span between two, the upper one excluded.
-    pub fn span(&mut self, from: Span, to: Span) -> Span {
+    pub(crate) fn span(&mut self, from: Span, to: Span) -> Span {
         from + Span(self.below(to.0.saturating_sub(from.0)))
     }
 }

@@ -97,13 +97,13 @@ impl SessionFolder {
 
     /// The paths of the public dataset's files, in the order of the samples.
     #[must_use]
-    pub fn texts(&self) -> Vec<PathBuf> {
+    pub(crate) fn texts(&self) -> Vec<PathBuf> {
         self.charter.texts().iter().map(|file| self.blob(&file.root)).collect()
     }
 
     /// Where a blob lies.
     #[must_use]
-    pub fn blob(&self, root: &Hash) -> PathBuf {
+    pub(crate) fn blob(&self, root: &Hash) -> PathBuf {
         self.path.join("blobs").join(root.to_string())
     }
 }

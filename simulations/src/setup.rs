@@ -229,7 +229,7 @@ impl Setup {
 
     /// The product's engine, or the stand-in.
     #[must_use]
-    pub fn engine(real: bool) -> EngineKind {
+    pub(crate) fn engine(real: bool) -> EngineKind {
         if real { EngineKind::Cpu } else { EngineKind::BOWL }
     }
 

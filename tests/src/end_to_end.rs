@@ -6,7 +6,7 @@
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
 //! | `foreign_formats` | models and datasets saved by other programs |
 //! | `chat` | a base model learns to end its answers; a model that does not fit is refused early |
-//! | `measurements` | short runs of `driftless-measure`: slow links, an outage, homes, many peers |
+//! | `measurements` | short runs of `driftless-measure`: an outage, homes, many peers |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
 //! | `devices` | CPUs and GPUs train one model; GPUs are listed; a crashing driver costs one start |

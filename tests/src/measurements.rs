@@ -12,23 +12,6 @@ fn measure(words: &str) -> Outcome {
 }
 
 #[test]
-fn two_peers_on_slow_links_are_compared_with_their_plan() {
-    let Some(_) = Internet::permitted() else { return };
-    // Allow any difference, since the machine is busy with other tests.
-    let options =
-        "--model gpt:tiny --peers 2 --methods sparse-loco --period 4 --slots 3 --skip 1 --allowed 100";
-    let object = measure(&format!("throttled --json {options}")).object();
-    let share = &object["utilization"];
-    for name in ["measured", "planned"] {
-        let share = share[name].as_f64().unwrap();
-        assert!(share > 0.0 && share <= 1.0, "{object}");
-    }
-    assert_eq!(object["seconds"]["each"].as_array().map(Vec::len), Some(3), "{object}");
-    let [up, sent] = [&object["lines"]["up"]["bytes"], &object["bytes_sent"]["measured"]];
-    assert!(up.as_f64().unwrap() > 3.0 * sent.as_f64().unwrap(), "two peers, four periods: {object}");
-}
-
-#[test]
 fn seven_peers_with_an_encoded_mean_survive_a_killed_voter_and_replay() {
     let Some(_) = Internet::permitted() else { return };
     // Allow any traffic, since the machine is busy with other tests.

@@ -83,7 +83,7 @@ fn assert_planned(folder: &TempDir, flags: &str, new: &Manifest) {
     let (method, aggregation) = (&new.method, new.combine.to_string());
     if flags.contains("--method") {
         let planned = ["streams", "codec", "aggregation"].map(|name| &lines[0][name]);
-        assert_eq!(json!(planned), json!([method.streams(), method.encoding(), aggregation]), "{flags}");
+        assert_eq!(json!(planned), json!([method.fragments(), method.encoding(), aggregation]), "{flags}");
         // Rounds that are set by time have more steps if their exchanges take longer.
         let (steps, period) = (lines[0]["steps"].as_u64().unwrap(), u64::from(method.period()));
         assert!(steps == period || new.features().growing_leases, "{flags}: {steps} and {period}");

@@ -110,7 +110,8 @@ impl<'a> Adapted<'a> {
 /// # Panics
 /// If either slice does not have the length that `shape` requires.
 #[must_use]
-pub fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> Vec<f32> {
+#[cfg(test)]
+fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> Vec<f32> {
     assert_eq!((model.len(), adapters.len()), (shape.family.parameter_count(), shape.parameter_count()));
     merge_into(shape, 0, &mut model, adapters);
     model

@@ -188,15 +188,9 @@ impl CpuEngine {
         self.parameters.len()
     }
 
-    /// The batch size (B).
-    #[must_use]
-    pub fn batch(&self) -> usize {
-        self.options.batch
-    }
-
     /// The options that the engine was made with.
     #[must_use]
-    pub fn options(&self) -> &EngineOptions {
+    pub(crate) fn options(&self) -> &EngineOptions {
         &self.options
     }
 
@@ -237,7 +231,7 @@ impl CpuEngine {
     ///
     /// # Panics
     /// If `base` has the wrong number of parameters.
-    pub fn set_base(&mut self, base: Arc<Vec<f32>>) {
+    pub(crate) fn set_base(&mut self, base: Arc<Vec<f32>>) {
         assert_eq!(
             base.len(),
             self.shape().base_count(),

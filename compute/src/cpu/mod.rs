@@ -38,7 +38,6 @@ mod values;
 
 pub(crate) use activations::{Activations, Keep, Rows, Sizes, Targets};
 pub(crate) use adapters::Adapted;
-pub use adapters::merged;
 #[cfg(test)]
 pub(crate) use attention::{HeadShape, Heads, Scratch, attention, attention_backward};
 pub(crate) use backward::backward;

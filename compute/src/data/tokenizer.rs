@@ -162,7 +162,7 @@ impl Tokenizer {
 
     /// BLAKE3 of the file.
     #[must_use]
-    pub fn hash(&self) -> [u8; 32] {
+    pub(crate) fn hash(&self) -> [u8; 32] {
         *self.hash.as_bytes()
     }
 

@@ -65,27 +65,13 @@ impl FromStr for AdapterChoice {
     }
 }
 
-/// All GPUs that support compute shaders, the fastest kind first.
-#[must_use]
-pub fn adapters() -> Vec<Adapter> {
-    detect_gpus().into_iter().map(|gpu| gpu.adapter).collect()
-}
-
-/// The GPUs of [`adapters`], with their drivers.
+/// All GPUs that support compute shaders, with their drivers, the fastest kind first.
 #[must_use]
 pub fn detect_gpus() -> Vec<DetectedGpu> {
     enumerate(false).iter().enumerate().map(describe).collect()
 }
 
 impl AdapterChoice {
-    /// The GPU that this choice selects.
-    ///
-    /// # Errors
-    /// Fails if no GPU matches.
-    pub fn find(&self) -> Result<Adapter, GpuError> {
-        Ok(choose(self, false)?.1)
-    }
-
     /// The one of `gpus` that this choice selects. It does not call a driver.
     ///
     /// # Errors

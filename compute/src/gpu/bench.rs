@@ -2,10 +2,8 @@
 
 use super::epilogue::Epilogue;
 use super::matmul::Product;
-use super::{Adapter, AdapterChoice, Dispatch, Gpu, GpuEngine, GpuError, GpuOptions, adapter};
-use crate::engine::{Batch, EngineError, EngineOptions};
-use crate::model::Shape;
-use crate::optimizer::Optimizer;
+use super::{Adapter, AdapterChoice, Dispatch, Gpu, GpuEngine, GpuError, adapter};
+use crate::engine::{Batch, EngineError};
 use crate::rng;
 use rand_chacha::rand_core::Rng;
 use std::collections::BTreeMap;
@@ -53,16 +51,6 @@ pub struct GpuBenchReport {
     pub kernels: BTreeMap<&'static str, KernelReport>,
     /// The first steps' losses.
     pub losses: Vec<f32>,
-}
-
-/// Trains a language model on random tokens for about `seconds`, then measures its kernels one by one.
-///
-/// # Errors
-/// Fails if there is no such GPU, or the model is not a language model that it can train.
-pub fn run(shape: Shape, batch: usize, on: &GpuOptions, seconds: f64) -> Result<GpuBenchReport, EngineError> {
-    shape.language().ok_or(EngineError::Kind { model: shape.name() })?;
-    let options = EngineOptions { threads: 1, batch, optimizer: Optimizer::default() };
-    measure(GpuEngine::new(shape, options, on)?, seconds)
 }
 
 /// Describes a GPU and its driver for a report.

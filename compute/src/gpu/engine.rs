@@ -126,13 +126,14 @@ impl GpuEngine {
 
     /// The number of GPU buffers, and their total bytes. Training allocates nothing more.
     #[must_use]
-    pub fn allocated(&self) -> (u64, u64) {
+    pub(crate) fn allocated(&self) -> (u64, u64) {
         self.gpu.allocations()
     }
 
     /// Kernels that a training step runs.
     #[must_use]
-    pub fn dispatches(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn dispatches(&self) -> usize {
         self.step().count()
     }
 

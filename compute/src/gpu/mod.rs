@@ -43,7 +43,7 @@ mod token_rows;
 mod transfers;
 mod update;
 
-pub use adapter::{Adapter, AdapterChoice, DetectedGpu, adapters, detect_gpus};
+pub use adapter::{Adapter, AdapterChoice, DetectedGpu, detect_gpus};
 pub(crate) use array::Array;
 pub use cooperative::{allow_cooperative_matrices, is_allowed as cooperative_matrices_are_allowed};
 pub(crate) use device::Gpu;

@@ -37,7 +37,6 @@ pub use import::with_context;
 pub use import::{Imported, import, load_weights, read_shape};
 pub use mapped::MappedModel;
 pub use peft::export_adapters;
-pub use peft::export_adapters_and_rows;
 pub use peft_import::PeftAdapter;
 pub use pipeline::as_in_transformers;
 pub use vocabulary::find_tokenizer;

@@ -5,7 +5,7 @@ use super::export::ExportOptions;
 use super::file::put;
 use super::weights::write_file;
 use super::{MappedModel, TOKENIZER, export::put_tokenizer, fused};
-use crate::model::{Adapters, Family, Shape, Tensor, TrainedShape};
+use crate::model::{Adapters, Family, Tensor, TrainedShape};
 use serde_json::{Value, json};
 use std::fs;
 use std::ops::Range;
@@ -21,26 +21,12 @@ pub(super) fn is_one(name: &str) -> bool {
     name == CONFIG || name == WEIGHTS
 }
 
-/// Writes a model's LoRA adapters. `base` is the base model's name on a hub, or its folder.
+/// Writes a model's LoRA adapters and trained token rows. `base` is the base model's name on a hub, or its folder. PEFT stores
+/// the rows whole, so it needs the `frozen` model if there are any.
 ///
 /// # Errors
 /// Fails if the model has no adapters, the number of parameters is wrong, or a file cannot be written.
 pub fn export_adapters(
-    directory: &Path,
-    shape: &Shape,
-    parameters: &[f32],
-    base: &str,
-    options: &ExportOptions<'_>,
-) -> Result<(), HuggingFaceError> {
-    export_adapters_and_rows(directory, &TrainedShape::from(*shape), parameters, None, base, options)
-}
-
-/// Like [`export_adapters`], and also writes the trained token rows. PEFT stores those whole, so it needs the
-/// `frozen` model if there are any.
-///
-/// # Errors
-/// As [`export_adapters`].
-pub fn export_adapters_and_rows(
     directory: &Path,
     trained: &TrainedShape,
     parameters: &[f32],
@@ -195,7 +181,7 @@ mod tests {
             let (trained, folder) = (with_rows(model), tempfile::tempdir().unwrap());
             let (frozen, parameters) = (base(&trained), engine(&trained, 1).parameters().to_vec());
             let mapped = mapped(folder.path(), model, &frozen);
-            export_adapters_and_rows(
+            export_adapters(
                 folder.path(),
                 &trained,
                 &parameters,

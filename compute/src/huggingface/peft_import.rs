@@ -242,7 +242,7 @@ fn is_module(module: &str, key: &str) -> bool {
 mod tests {
     use super::*;
     use crate::cpu::tuning_tests::{base, engine, models, with_rows};
-    use crate::huggingface::{ExportOptions, export_adapters_and_rows, save_weights};
+    use crate::huggingface::{ExportOptions, export_adapters, save_weights};
     use crate::model::{Adapters, LanguageShape};
 
     /// The Python package's tests compare an adapter that PEFT wrote.
@@ -255,8 +255,7 @@ mod tests {
                 (folder.path().join("base"), LanguageShape { adapters: None, ..model }.into());
             save_weights(&path, &whole, &frozen).unwrap();
             let (mapped, options) = (MappedModel::of_file(&path, &whole).unwrap(), ExportOptions::default());
-            export_adapters_and_rows(folder.path(), &trained, &parameters, Some(&mapped), "a/b", &options)
-                .unwrap();
+            export_adapters(folder.path(), &trained, &parameters, Some(&mapped), "a/b", &options).unwrap();
             let adapter = PeftAdapter::read(folder.path()).unwrap();
             assert_eq!((adapter.base(), adapter.tokens()), (Some("a/b"), [1, 2, 65, 66].into()));
             let adapters = Some(Adapters { rank: adapter.rank() + 3, alpha: 5 });

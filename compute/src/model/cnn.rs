@@ -86,7 +86,7 @@ impl CnnShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first dimension that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         check_bounds(&[
             ("side", self.side, 4, 1 << 10),
             ("channels", self.channels, 1, 256),
@@ -98,7 +98,7 @@ impl CnnShape {
 
     /// Values of an image.
     #[must_use]
-    pub fn inputs(&self) -> usize {
+    pub(crate) fn inputs(&self) -> usize {
         self.channels * self.side * self.side
     }
 
@@ -117,7 +117,7 @@ impl CnnShape {
 
     /// The tensor table in buffer order.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         self.table().0
     }
 

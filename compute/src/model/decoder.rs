@@ -186,7 +186,7 @@ impl From<LlamaShape> for DecoderShape {
 impl DecoderShape {
     /// The equivalent [`LlamaShape`], if all other settings are the defaults.
     #[must_use]
-    pub fn llama(&self) -> Option<LlamaShape> {
+    pub(crate) fn llama(&self) -> Option<LlamaShape> {
         let DecoderShape {
             layers, heads, kv_heads, width, hidden, context, vocabulary, epsilon, tied, ..
         } = *self;
@@ -200,7 +200,7 @@ impl DecoderShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first number that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         // No product of a checked shape overflows 64 bits, as for a GPT.
         check_bounds(&[
             ("layers", self.layers, 1, 256),
@@ -283,7 +283,7 @@ impl DecoderShape {
 
     /// The tensor table in buffer order; a tied head has no entry of its own.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         self.table().0
     }
 

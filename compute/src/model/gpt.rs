@@ -41,7 +41,7 @@ impl GptShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first dimension that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         // No product of a checked shape overflows 64 bits, and a hostile manifest or configuration file costs no
         // allocation.
         check_bounds(&[
@@ -59,7 +59,7 @@ impl GptShape {
 
     /// Channels of one head (D).
     #[must_use]
-    pub fn head_width(&self) -> usize {
+    pub(crate) fn head_width(&self) -> usize {
         self.width / self.heads
     }
 

@@ -96,7 +96,7 @@ impl Family {
 
     /// Transformer blocks (L).
     #[must_use]
-    pub fn layers(&self) -> usize {
+    pub(crate) fn layers(&self) -> usize {
         match self {
             Family::Gpt(shape) => shape.layers,
             Family::Decoder(shape) => shape.layers,
@@ -122,7 +122,7 @@ impl Family {
 
     /// The tensor table in buffer order.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         match self {
             Family::Gpt(shape) => shape.tensors(),
             Family::Decoder(shape) => shape.tensors(),
@@ -204,7 +204,7 @@ impl Family {
 impl LanguageShape {
     /// Full training of a model at its maximum sequence length.
     #[must_use]
-    pub fn whole(family: Family) -> LanguageShape {
+    pub(crate) fn whole(family: Family) -> LanguageShape {
         LanguageShape { family, window: family.positions(), adapters: None }
     }
 
@@ -212,7 +212,7 @@ impl LanguageShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first number that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         self.family.check()?;
         check_bounds(&[("window", self.window, 1, self.family.longest_window().min(65_536))])?;
         let Some(Adapters { rank, alpha }) = self.adapters else { return Ok(()) };
@@ -221,7 +221,7 @@ impl LanguageShape {
 
     /// The trained tensors, in buffer order.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         match self.adapters {
             None => self.family.tensors(),
             Some(adapters) => self.adapter_table(adapters).0,

@@ -67,7 +67,7 @@ impl LlamaShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first number that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         check_bounds(&[
             ("heads", self.heads, 1, 256),
             ("width", self.width, 1, 16_384),
@@ -81,7 +81,7 @@ impl LlamaShape {
 
     /// Channels of one head (D).
     #[must_use]
-    pub fn head_width(&self) -> usize {
+    pub(crate) fn head_width(&self) -> usize {
         self.width / self.heads.max(1)
     }
 
@@ -93,7 +93,7 @@ impl LlamaShape {
 
     /// The tensor table in buffer order; a tied head has no entry of its own.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         DecoderShape::from(*self).tensors()
     }
 }

@@ -21,7 +21,7 @@ impl LogisticShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         check_bounds(&[("inputs", self.inputs, 1, 1 << 20)])?;
         if !self.regularization.is_finite() || self.regularization < 0.0 {
             return Err(ShapeError::Regularization(self.regularization));
@@ -37,7 +37,7 @@ impl LogisticShape {
 
     /// The tensor table.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         let mut builder = Builder::default();
         builder.push("weight".into(), &[1, self.inputs]);
         builder.finish()

@@ -49,7 +49,7 @@ impl MlpShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first dimension that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         check_bounds(&[
             ("inputs", self.inputs, 1, 1 << 20),
             ("hidden", self.hidden, 1, 1 << 16),
@@ -67,7 +67,7 @@ impl MlpShape {
 
     /// The tensor table in buffer order.
     #[must_use]
-    pub fn tensors(&self) -> Vec<Tensor> {
+    pub(crate) fn tensors(&self) -> Vec<Tensor> {
         self.table().0
     }
 

@@ -136,12 +136,6 @@ impl Shape {
         }
     }
 
-    /// The GPT's shape, if it is one.
-    #[must_use]
-    pub fn gpt(&self) -> Option<&GptShape> {
-        if let Shape::Gpt(shape) = self { Some(shape) } else { None }
-    }
-
     /// The model's name in messages.
     #[must_use]
     pub fn name(&self) -> &'static str {

@@ -32,7 +32,7 @@ pub enum Optimizer {
 impl Optimizer {
     /// Muon, where there is one.
     #[must_use]
-    pub fn muon(&self) -> Option<&Muon> {
+    pub(crate) fn muon(&self) -> Option<&Muon> {
         if let Optimizer::Muon { muon, .. } = self { Some(muon) } else { None }
     }
 

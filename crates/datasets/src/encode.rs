@@ -135,7 +135,7 @@ impl<'s> Encoder<'s> {
     ///
     /// # Errors
     /// Fails if it does not, and names the column.
-    pub fn needs_label(&self) -> Result<(), TableError> {
+    pub(crate) fn needs_label(&self) -> Result<(), TableError> {
         let name = &self.schema.label.name;
         let missing = || match self.sheet.has_header() {
             true => {
@@ -208,7 +208,7 @@ impl<'s> Encoder<'s> {
     ///
     /// # Errors
     /// Fails for an unknown class, or a regression target that is not a number.
-    pub fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
+    pub(crate) fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
         Ok(match (self.label_value(line, cells)?, &self.schema.label.holds) {
             (Value::Number(number), Target::Value(scale)) => Some(scale.apply(number).to_bits()),
             (Value::Listed(class), _) => Some(class),

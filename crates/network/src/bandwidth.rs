@@ -51,13 +51,8 @@ impl Bucket {
         Bucket { rate, burst, tokens: (burst as u128 * NANOS) as i128, last: now }
     }
 
-    /// The rate.
-    pub fn rate(&self) -> Rate {
-        self.rate
-    }
-
     /// Bytes that may pass at once after a pause.
-    pub fn burst(&self) -> u64 {
+    pub(crate) fn burst(&self) -> u64 {
         self.burst
     }
 
@@ -85,7 +80,7 @@ impl Bucket {
     }
 
     /// How long until `bytes` may pass; zero means now. More than a burst waits for a full bucket.
-    pub fn ready_in(&mut self, now: Duration, bytes: u64) -> Duration {
+    pub(crate) fn ready_in(&mut self, now: Duration, bytes: u64) -> Duration {
         let Some(rate) = self.rate.limit() else { return Duration::ZERO };
         self.refill(now);
         let wanted = (u128::from(bytes.min(self.burst)) * NANOS) as i128;
@@ -98,7 +93,7 @@ impl Bucket {
     }
 
     /// Takes `bytes` if they may pass now; otherwise says how long to wait.
-    pub fn take(&mut self, now: Duration, bytes: u64) -> Result<(), Duration> {
+    pub(crate) fn take(&mut self, now: Duration, bytes: u64) -> Result<(), Duration> {
         let wait = self.ready_in(now, bytes);
         if wait > Duration::ZERO {
             return Err(wait);
@@ -108,7 +103,7 @@ impl Bucket {
     }
 
     /// Charges `bytes` that have already passed; the bucket may go into debt.
-    pub fn charge(&mut self, now: Duration, bytes: u64) {
+    pub(crate) fn charge(&mut self, now: Duration, bytes: u64) {
         if self.rate.limit().is_none() {
             return;
         }
@@ -143,7 +138,7 @@ impl Limiter {
     }
 
     /// Takes `bytes` if they may pass now; otherwise says how long to wait.
-    pub fn take(&self, bytes: u64) -> Result<(), Duration> {
+    pub(crate) fn take(&self, bytes: u64) -> Result<(), Duration> {
         if self.rate().limit().is_none() {
             return Ok(());
         }
@@ -173,14 +168,14 @@ impl Limiter {
     }
 
     /// Waits until `bytes` may pass and takes them. More than a burst goes into debt.
-    pub async fn acquire(&self, bytes: u64) {
+    pub(crate) async fn acquire(&self, bytes: u64) {
         while let Err(wait) = self.take(bytes) {
             tokio::time::sleep(wait).await;
         }
     }
 
     /// Bytes that may pass at once after a pause; `u64::MAX` when unlimited.
-    pub fn burst(&self) -> u64 {
+    pub(crate) fn burst(&self) -> u64 {
         if self.rate().limit().is_none() { u64::MAX } else { self.lock().burst() }
     }
 

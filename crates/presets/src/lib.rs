@@ -16,7 +16,6 @@ pub mod presets;
 mod seats;
 pub mod settings;
 pub mod sites;
-pub mod sizing;
 pub mod step_size;
 pub mod tables;
 pub mod tuning;

@@ -55,7 +55,7 @@ pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError>
 }
 
 /// Chooses H so that training on `tokens` with this many `peers` has enough synchronizations.
-pub fn set_period(preset: &mut Preset, tokens: u64, peers: u32) {
+pub(crate) fn set_period(preset: &mut Preset, tokens: u64, peers: u32) {
     let Preset { model, method, training } = preset;
     let per_step = u64::from(training.batch) * u64::from(model.context()) * u64::from(peers);
     let period = tokens / per_step.max(1) / EXCHANGES;

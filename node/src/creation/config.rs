@@ -134,7 +134,7 @@ pub fn complete(
 
 /// The number of tokens that `slots` closed slots count, all streams together.
 pub(crate) fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
-    let rounds = slots.div_ceil(u64::from(preset.method.streams()));
+    let rounds = slots.div_ceil(u64::from(preset.method.fragments()));
     let steps = rounds.saturating_mul(u64::from(preset.method.period()));
     let per_step = u64::from(preset.training.batch) * u64::from(preset.model.context());
     steps.saturating_mul(per_step).saturating_mul(peers).max(1)

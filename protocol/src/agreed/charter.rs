@@ -159,7 +159,7 @@ impl Charter {
     /// The control page of height 0.
     pub fn genesis_control(&self) -> ControlPage {
         let done = self.manifest.origin.progress();
-        let streams = self.manifest.method.streams();
+        let streams = self.manifest.method.fragments();
         let mut control = ControlPage::genesis_after(done, streams, self.initial_seats(), self.lease_rules());
         if self.features.extensions {
             control.use_extension_list();
@@ -220,7 +220,7 @@ impl Charter {
     }
 
     /// Whether contributions are counted yet. The manifest may require several sites to join first.
-    pub fn has_begun(&self, control: &ControlPage) -> bool {
+    pub(crate) fn has_begun(&self, control: &ControlPage) -> bool {
         self.awaited(control) == 0
     }
 
@@ -235,7 +235,7 @@ impl Charter {
     }
 
     /// Members that have to join before anything is counted.
-    pub fn awaited(&self, control: &ControlPage) -> usize {
+    pub(crate) fn awaited(&self, control: &ControlPage) -> usize {
         let together = usize::from(self.manifest.required_members());
         let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
         let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
@@ -246,7 +246,7 @@ impl Charter {
     }
 
     /// The inputs of an open slot's batch of steps, to which `selected` members may contribute.
-    pub fn opening(&self, state: &State, slot: Slot, selected: usize) -> Opening {
+    pub(crate) fn opening(&self, state: &State, slot: Slot, selected: usize) -> Opening {
         Opening {
             base: state.base(&self.manifest.method, slot).digest(),
             ordinal: slot.ordinal,

@@ -43,7 +43,7 @@ impl Cipher {
 
     /// Encrypts deterministically, because gossip deduplicates messages by their bytes. Two different
     /// messages never share a nonce.
-    pub fn seal(&self, message: &[u8]) -> Vec<u8> {
+    pub(crate) fn seal(&self, message: &[u8]) -> Vec<u8> {
         let hash = blake3::keyed_hash(&self.nonces, message);
         let nonce = &hash.as_bytes()[..NONCE];
         let sealed = self.cipher.encrypt(XNonce::from_slice(nonce), message);

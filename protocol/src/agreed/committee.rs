@@ -41,7 +41,7 @@ pub enum QuorumRule {
 
 impl QuorumRule {
     /// Seats needed out of `seats`.
-    pub fn needed(self, seats: usize) -> usize {
+    pub(crate) fn needed(self, seats: usize) -> usize {
         match self {
             QuorumRule::TwoThirds if Mutant::HalfDecides.lives() => seats / 2 + 1,
             QuorumRule::TwoThirds => 2 * seats / 3 + 1,

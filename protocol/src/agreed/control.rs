@@ -26,7 +26,7 @@ impl Control {
     }
 
     /// The hash of the canonical bytes.
-    pub fn hash(&self) -> Hash {
+    pub(crate) fn hash(&self) -> Hash {
         *self.0.hash.get_or_init(|| Hash::of(&self.0.page.to_bytes()))
     }
 }

@@ -19,7 +19,7 @@ pub struct Coordination {
 
 impl Coordination {
     /// The coordinator's time in seconds, as the schedule uses it.
-    pub fn now(&self) -> f64 {
+    pub(crate) fn now(&self) -> f64 {
         seconds(self.time)
     }
 
@@ -35,12 +35,12 @@ pub fn seconds(span: Span) -> f64 {
 }
 
 /// The first whole microsecond after this many seconds.
-pub fn after(seconds: f64) -> Span {
+pub(crate) fn after(seconds: f64) -> Span {
     // The cast saturates.
     Span((seconds * 1e6) as u64).max(Span::ZERO) + Span(1)
 }
 
 /// The base hash of an update that was trained from the parameters after `version` aggregations.
-pub fn base(version: u64) -> Hash {
+pub(crate) fn base(version: u64) -> Hash {
     Hash::of(&[&b"aggregations "[..], &wire::encode(&version)].concat())
 }

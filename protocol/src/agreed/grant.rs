@@ -62,7 +62,8 @@ pub struct Grant {
 
 impl Admittance {
     /// Whether `issuer` invited `joiner` to `session` with an unrestricted contributor's ticket.
-    pub fn admits(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> bool {
+    #[cfg(test)]
+    pub(crate) fn admits(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> bool {
         self.grant(session, issuer, joiner) == Some(Grant::default())
     }
 

@@ -58,7 +58,7 @@ impl Positions {
 
     /// The same positions in as few ranges as possible, ascending.
     #[must_use]
-    pub fn joined(&self) -> Positions {
+    pub(crate) fn joined(&self) -> Positions {
         let mut sorted = self.0.clone();
         sorted.sort_unstable_by_key(|piece| piece.start);
         sorted.into_iter().collect()
@@ -101,7 +101,7 @@ impl Positions {
     }
 
     /// Those that are not in `others`.
-    pub fn without(&self, others: &Positions) -> Positions {
+    pub(crate) fn without(&self, others: &Positions) -> Positions {
         let cut = |pieces: Vec<Piece>, other: &Piece| {
             pieces.into_iter().flat_map(|piece| piece.without(*other)).collect()
         };

@@ -54,7 +54,7 @@ pub(super) fn speed(text: &str) -> Option<u64> {
 }
 
 /// A time: `500ms`, `1.5s`, `10 min`, `2h`, `1h30m`, `7days`.
-pub fn span(text: &str) -> Result<Span, String> {
+pub(crate) fn span(text: &str) -> Result<Span, String> {
     // In upper case, `M` would mean months.
     let time = humantime::parse_duration(&text.to_lowercase()).ok();
     time.and_then(|time| time.as_micros().try_into().ok())

@@ -90,7 +90,7 @@ impl Co2 {
     /// `z^2 - (1 + beta) z + beta + eta c / Lambda = 0`. Without a penalty, that is stable exactly if
     /// `eta c < 1 - beta`. The penalty is not constant while x oscillates, so the recursion is simulated
     /// instead. The worst case is c = 1, with all of x moving alike.
-    pub fn check_stability(&self) -> Result<(), Unstable> {
+    pub(crate) fn check_stability(&self) -> Result<(), Unstable> {
         let &Co2 { eta, beta, penalty, .. } = self;
         if self.converges(f64::from(eta)) {
             return Ok(());
@@ -125,7 +125,7 @@ impl Co2 {
     }
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         let period = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
         need(period, "period", self.period, "1 to 1048576")?;
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;

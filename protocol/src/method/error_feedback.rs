@@ -25,12 +25,12 @@ impl Residual {
     }
 
     /// A residual restored from a checkpoint.
-    pub fn kept(values: Vec<f32>) -> Residual {
+    pub(crate) fn kept(values: Vec<f32>) -> Residual {
         Residual { counted: values, sent: None }
     }
 
     /// The residual as of the last counted contribution.
-    pub fn values(&self) -> &[f32] {
+    pub(crate) fn values(&self) -> &[f32] {
         &self.counted
     }
 
@@ -64,7 +64,7 @@ impl Residual {
     }
 
     /// Commits the pending residual, because the last contribution was counted.
-    pub fn counted(&mut self) {
+    pub(crate) fn counted(&mut self) {
         if let Some(rest) = self.sent.take() {
             self.counted = rest;
         }

@@ -80,11 +80,6 @@ pub enum Method {
 }
 
 impl Method {
-    /// Independent sequences of slots.
-    pub fn streams(&self) -> u16 {
-        self.fragments()
-    }
-
     /// Slots of one stream that may be open at once.
     pub fn window(&self) -> u32 {
         match self {
@@ -113,7 +108,7 @@ impl Method {
     }
 
     /// Replicated arrays of each fragment; the first is the outer parameters.
-    pub fn arrays(&self) -> usize {
+    pub(crate) fn arrays(&self) -> usize {
         match self {
             Method::StreamingDiLoCo(_) => StreamingDiLoCo::ARRAYS,
             Method::SparseLoCo(_) => SparseLoCo::ARRAYS,
@@ -185,7 +180,7 @@ impl Method {
 
     /// The largest number of members whose gradient estimates are replicated; `None` if the method has
     /// no estimates.
-    pub fn estimates(&self) -> Option<u16> {
+    pub(crate) fn estimates(&self) -> Option<u16> {
         match self {
             Method::Ef21(method) => Some(method.members),
             _ => None,
@@ -314,7 +309,7 @@ impl Method {
     }
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         match self {
             Method::StreamingDiLoCo(method) => method.check(),
             Method::SparseLoCo(method) => method.check(),

@@ -16,7 +16,7 @@ pub(crate) fn decoded_norm(codec: Codec, bytes: &[u8], values: usize) -> Result<
 }
 
 /// The norm of `values`.
-pub fn norm(values: &[f32]) -> f32 {
+pub(crate) fn norm(values: &[f32]) -> f32 {
     let mut sum = TreeSum::default();
     values.chunks(crate::method::codec::BLOCK).for_each(|block| sum.push(block_square_sum(block)));
     sum.finish().sqrt()

@@ -67,7 +67,7 @@ impl Combine {
     pub(crate) const MAX_TRIM: f32 = 0.49;
 
     /// Whether its parameters are within their bounds.
-    pub fn is_possible(self) -> bool {
+    pub(crate) fn is_possible(self) -> bool {
         match self {
             Combine::TrimmedMean { trim } => (0.0..=Combine::MAX_TRIM).contains(&trim),
             Combine::EncodedMean(encoding) => encoding.is_possible(),

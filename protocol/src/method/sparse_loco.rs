@@ -46,7 +46,7 @@ impl SparseLoCo {
     pub(crate) const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: true });
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         let period = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
         need(period, "period", self.period, "1 to 1048576")?;
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;

@@ -101,7 +101,7 @@ impl StreamingDiLoCo {
     }
 
     /// `max_overrun` in steps.
-    pub fn overrun_steps(&self) -> u32 {
+    pub(crate) fn overrun_steps(&self) -> u32 {
         match self.max_overrun {
             Overrun::Strict => 0,
             Overrun::Slot => self.period,
@@ -115,7 +115,7 @@ impl StreamingDiLoCo {
     }
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;
         need((1..=Self::MAX_STEPS).contains(&self.period), "period", self.period, "1 to 1048576")?;
         let turns = self.period >= u32::from(self.fragments);

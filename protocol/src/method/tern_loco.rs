@@ -117,7 +117,7 @@ impl TernLoCo {
     }
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;
         let period = (self.fragments.into()..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
         need(period, "period", self.period, "between the number of fragments and 1048576")?;

@@ -164,15 +164,4 @@ mod tests {
         assert!(tensor("h.1.ln_2.weight", &genesis).iter().all(|value| *value == 1.0));
         assert_ne!(tensor("h.0.mlp.c_fc.weight", &genesis), tensor("h.1.mlp.c_fc.weight", &genesis));
     }
-
-    /// `cargo test -p driftless-protocol genesis_speed -- --ignored --nocapture`
-    #[test]
-    #[ignore = "a measurement"]
-    fn genesis_speed() {
-        let tensors = Model::named("gpt:gpt2").unwrap().tensors();
-        let layout = Layout::new(&tensors, 4);
-        let start = std::time::Instant::now();
-        let outer = genesis_outer([7; 32], 0.02, &tensors, &layout);
-        println!("{} values in {:?}", outer.iter().map(Vec::len).sum::<usize>(), start.elapsed());
-    }
 }

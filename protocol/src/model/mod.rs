@@ -104,7 +104,7 @@ impl Tensor {
     }
 
     /// Values of one row: the product of all extents but the first, saturating.
-    pub fn row(&self) -> u64 {
+    pub(crate) fn row(&self) -> u64 {
         let extents = self.shape.iter().skip(1);
         extents.fold(1, |product: u64, extent| product.saturating_mul(u64::from(*extent)))
     }

@@ -48,7 +48,7 @@ impl Memory {
     }
 
     /// All of it, item by item.
-    pub fn items(&self) -> impl Iterator<Item = &(&'static str, u64)> {
+    pub(crate) fn items(&self) -> impl Iterator<Item = &(&'static str, u64)> {
         self.held.iter().chain(&self.passing)
     }
 }

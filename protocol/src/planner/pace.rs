@@ -19,16 +19,16 @@ use crate::method::Method;
 pub(super) const WIRE: f64 = 1.027;
 
 /// The overhead of UDP, IP and Ethernet headers: 42 bytes per packet of 1,200 on average (1.035,
-/// measured by `driftless-measure throttled`). A process's own counters and bandwidth limits do not include it.
+/// measured with real nodes on throttled links). A process's own counters and bandwidth limits do not include it.
 const HEADERS: f64 = 1.035;
 
-/// The retransmission overhead on a saturated link, whose queue drops packets (1.035, measured by
-/// `driftless-measure throttled`).
+/// The retransmission overhead on a saturated link, whose queue drops packets (1.035, measured with
+/// real nodes on throttled links).
 const SENT_AGAIN: f64 = 1.035;
 
 /// The fraction of its bandwidth that a link achieves in an all-to-all exchange, where a sender that is
 /// queued at one receiver has less left for the others (0.92 to 0.94 for whole updates, 0.90 for
-/// fragments, measured by `driftless-measure throttled`).
+/// fragments, measured with real nodes on throttled links).
 const CARRIED: f64 = 0.92;
 
 /// The link capacity, in bytes, that one byte of a blob uses up.

@@ -40,7 +40,7 @@ fn a_planned_session_is_a_valid_one_whatever_the_method() {
             let manifest = manifest(model, name);
             manifest.check().unwrap();
             let plan = plan(&manifest, &unlimited(8));
-            assert_eq!(plan.blobs.len(), usize::from(manifest.method.streams()), "{name}");
+            assert_eq!(plan.blobs.len(), usize::from(manifest.method.fragments()), "{name}");
             assert_eq!(plan.drawn, 8);
             let received = plan.roles.voter.bytes.blobs_received;
             let mean = plan.blobs.iter().sum::<u64>() as f64 / plan.blobs.len() as f64;

@@ -364,7 +364,7 @@ impl Context {
     pub(crate) fn slots_at_most(&self) -> usize {
         let method = &self.charter.manifest.method;
         // Without slots, an update is announced like a contribution.
-        usize::from(method.streams()) * method.window().max(1) as usize
+        usize::from(method.fragments()) * method.window().max(1) as usize
     }
 
     /// Contributions to open slots, twice while a state is rebuilt from an older one.

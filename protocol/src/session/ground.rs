@@ -20,12 +20,12 @@ pub struct Ground<'a> {
 
 impl Ground<'_> {
     /// The scope of statements made on this head.
-    pub fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         Scope { session: self.charter.session, generation: self.state.control.generation }
     }
 
     /// Digest of the outer pages that contributions to an open slot are taken against.
-    pub fn base(&self, slot: Slot) -> Hash {
+    pub(crate) fn base(&self, slot: Slot) -> Hash {
         self.state.base(&self.charter.manifest.method, slot).digest()
     }
 

@@ -108,7 +108,7 @@ impl std::fmt::Display for Promise {
 
 /// A violated invariant, with a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Broken {
+pub(crate) struct Broken {
     /// The invariant.
     pub promise: Promise,
     /// What is wrong.
@@ -117,7 +117,7 @@ pub struct Broken {
 
 impl Promise {
     /// A violation of this invariant.
-    pub fn broken(self, what: String) -> Broken {
+    pub(crate) fn broken(self, what: String) -> Broken {
         Broken { promise: self, what }
     }
 }

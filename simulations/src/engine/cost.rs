@@ -38,7 +38,7 @@ impl LossCurve {
 
     /// Nats at this many counted tokens.
     #[must_use]
-    pub fn at(&self, tokens: u64) -> f64 {
+    pub(crate) fn at(&self, tokens: u64) -> f64 {
         self.millionths(tokens) as f64 / 1e6
     }
 
@@ -96,7 +96,7 @@ impl Nominal {
 
     /// The nominal length of a blob of this length.
     #[must_use]
-    pub fn length(&self, length: u64) -> u64 {
+    pub(crate) fn length(&self, length: u64) -> u64 {
         self.known.get(&length).copied().unwrap_or_else(|| self.scaled(length))
     }
 
@@ -113,7 +113,7 @@ impl Nominal {
 
     /// The rate at which the stand-in's bytes take as long as the nominal ones at this rate.
     #[must_use]
-    pub fn rate(&self, rate: u64) -> u64 {
+    pub(crate) fn rate(&self, rate: u64) -> u64 {
         let scaled = u128::from(rate) * u128::from(self.stand_in) / u128::from(self.parameters.max(1));
         u64::try_from(scaled).unwrap_or(u64::MAX).max(1)
     }

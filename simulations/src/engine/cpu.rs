@@ -122,7 +122,7 @@ impl CpuEngine {
 
     /// The flat parameters.
     #[must_use]
-    pub fn parameters(&self) -> &[f32] {
+    pub(crate) fn parameters(&self) -> &[f32] {
         match self.trainer.engine() {
             AnyEngine::Cpu(engine) => engine.parameters(),
             AnyEngine::Gpu(_) => &[],

@@ -50,12 +50,6 @@ impl StandIn {
         StandIn { landscape, tensors, theta: vec![0.0; end], targets, batch, steps: 0, breaks_at }
     }
 
-    /// The parameters.
-    #[must_use]
-    pub fn parameters(&self) -> &[f32] {
-        &self.theta
-    }
-
     /// The first sample of one of a command's steps, unless the engine fails at that step.
     fn next_sample(&mut self, samples: &Samples, step: usize) -> Result<u64, EngineFailure> {
         // It fails only once.

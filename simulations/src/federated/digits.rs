@@ -130,7 +130,7 @@ impl Digits {
     ///
     /// # Errors
     /// The engine fails.
-    pub fn accuracy(&mut self, w: &[f32]) -> Result<f64, String> {
+    pub(crate) fn accuracy(&mut self, w: &[f32]) -> Result<f64, String> {
         let training = self.table.training_rows() as usize;
         let all = training + self.table.validation_rows() as usize;
         self.engine.write(0..w.len(), w);

@@ -76,7 +76,7 @@ pub struct Course {
 impl Course {
     /// When the mean of three evaluations in a row reached an accuracy; as late as a run lasts, if never.
     #[must_use]
-    pub fn reaches(&self, accuracy: f64) -> f64 {
+    pub(crate) fn reaches(&self, accuracy: f64) -> f64 {
         let mut three = self.points.windows(3);
         let reached = three.find(|three| three.iter().map(|(_, found)| found).sum::<f64>() / 3.0 >= accuracy);
         reached.map_or(MOST_SECONDS, |three| three[2].0)
@@ -84,7 +84,7 @@ impl Course {
 
     /// The last three accuracies' mean at that time.
     #[must_use]
-    pub fn at(&self, seconds: f64) -> f64 {
+    pub(crate) fn at(&self, seconds: f64) -> f64 {
         let until = self.points.partition_point(|(at, _)| *at <= seconds);
         let last = &self.points[until.saturating_sub(3)..until];
         last.iter().map(|(_, found)| found).sum::<f64>() / last.len().max(1) as f64

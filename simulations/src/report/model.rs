@@ -63,7 +63,14 @@ impl ModelOutput {
         match self.pretrained.as_ref().filter(|_| manifest.origin.base().is_some()) {
             Some(base) => {
                 let base = std::path::absolute(base)?;
-                huggingface::export_adapters(into, &shape, &parameters, &base.to_string_lossy(), &options)?;
+                huggingface::export_adapters(
+                    into,
+                    &shape.into(),
+                    &parameters,
+                    None,
+                    &base.to_string_lossy(),
+                    &options,
+                )?;
             }
             None => huggingface::export(into, &shape, &parameters, &options)?,
         }

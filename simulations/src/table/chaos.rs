@@ -96,7 +96,7 @@ impl Cell {
     ///
     /// # Errors
     /// An invariant is violated.
-    pub fn measure(&self, terms: Terms, method: MethodName) -> Result<(Outcome, Timesheet), String> {
+    pub(crate) fn measure(&self, terms: Terms, method: MethodName) -> Result<(Outcome, Timesheet), String> {
         let mut world = World::new(self.setup_of(terms, method)).map_err(|error| error.to_string())?;
         world.run_until(Time(terms.lasting.0), |_| false).map_err(|violation| violation.to_string())?;
         let control = &world.certified().control;

@@ -58,7 +58,7 @@ pub struct Found {
 
 /// Whether rounds are as near to the reference's as is allowed.
 #[must_use]
-pub fn holds(found: Option<u32>, expected: u32) -> bool {
+pub(crate) fn holds(found: Option<u32>, expected: u32) -> bool {
     let apart = |found: u32| (f64::from(found) / f64::from(expected) - 1.0).abs();
     found.is_some_and(|found| apart(found) <= ALLOWED)
 }

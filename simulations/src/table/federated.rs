@@ -64,7 +64,7 @@ const fn row(
 impl Row {
     /// The accuracy that is to be reached.
     #[must_use]
-    pub fn goal(&self) -> f64 {
+    pub(crate) fn goal(&self) -> f64 {
         if self.parts == Classes { 0.85 } else { 0.90 }
     }
 
@@ -85,7 +85,7 @@ impl Row {
 
     /// Whether a ratio is as required, where something is: with normal speeds all, with equal ones FedAvg's.
     #[must_use]
-    pub fn holds(&self, other: usize, ratio: f64) -> Option<bool> {
+    pub(crate) fn holds(&self, other: usize, ratio: f64) -> Option<bool> {
         let near = (ratio / self.ratios[other] - 1.0).abs() <= RATIO;
         match self.speeds {
             Normal => Some(near && ratio >= [1.2, 1.3, 1.15][other]),

@@ -87,7 +87,7 @@ pub const ROWS: [Row; 10] = [
 
 /// Whether an accuracy is as near to the reference's as is allowed: where little was learned it varies more.
 #[must_use]
-pub fn holds(expected: f64, found: f64) -> bool {
+pub(crate) fn holds(expected: f64, found: f64) -> bool {
     let allowed = if expected < 0.8 {
         0.05
     } else if expected < 0.93 {

@@ -99,12 +99,6 @@ impl Terms {
 }
 
 impl Row {
-    /// The row of this name.
-    #[must_use]
-    pub fn named(name: &str) -> Option<&'static Row> {
-        ROWS.iter().find(|row| row.name == name)
-    }
-
     /// The reference's mean.
     #[must_use]
     pub(crate) fn reference_mean(&self) -> Option<f64> {

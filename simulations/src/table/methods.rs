@@ -264,15 +264,7 @@ pub(crate) const ALL_ROWS: [Row; 24] = [
 ];
 
 impl Row {
-    /// Runs it with one peak learning rate.
-    ///
-    /// # Errors
-    /// A description of the failure.
-    pub fn run(&self, tokens: u64, rate: f32, seed: u64, progress: &Progress) -> Result<Outcome, String> {
-        self.run_in(self.setup(tokens, rate, seed)?, progress)
-    }
-
-    pub(crate) fn run_in(&self, setup: Setup, progress: &Progress) -> Result<Outcome, String> {
+    pub(crate) fn run(&self, setup: Setup, progress: &Progress) -> Result<Outcome, String> {
         let tokens = setup.manifest.training.budget_tokens;
         match self.kind {
             Kind::Synchronous { .. } => runs::one_engine(&setup, tokens, progress),
@@ -280,7 +272,7 @@ impl Row {
         }
     }
 
-    /// The fingerprint of [`Row::run_in`].
+    /// The fingerprint of [`Row::run`].
     pub(crate) fn fingerprint(&self, setup: Setup) -> Result<Hash, String> {
         match self.kind {
             Kind::Synchronous { .. } => fingerprint::of_engine(&setup),
@@ -295,7 +287,8 @@ impl Row {
     ///
     /// # Errors
     /// A description of the failure.
-    pub fn setup(&self, tokens: u64, rate: f32, seed: u64) -> Result<Setup, String> {
+    #[cfg(test)]
+    pub(crate) fn setup(&self, tokens: u64, rate: f32, seed: u64) -> Result<Setup, String> {
         self.setup_of("gpt:tiny", tokens, rate, seed)
     }
 

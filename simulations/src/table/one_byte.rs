@@ -103,7 +103,7 @@ pub const ROWS: [Row; 6] = [
 impl Row {
     /// Steps of a run.
     #[must_use]
-    pub fn steps(&self) -> u64 {
+    pub(crate) fn steps(&self) -> u64 {
         match self.kind {
             Kind::Session { estimator: Estimator::Fzoo, samples, .. } => PASSES / (u64::from(samples) + 1),
             _ => PASSES / 2,

@@ -32,7 +32,7 @@ impl Progress {
 
     /// Done, rate and time left, in words.
     #[must_use]
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let done = self.done.load(Ordering::Relaxed);
         let seconds = self.since.elapsed().as_secs_f64().max(1e-3);
         let rate = done as f64 / seconds;

@@ -37,14 +37,14 @@ impl Row {
 
     /// Ours in 2^40 units: data parallel, Streaming DiLoCo.
     #[must_use]
-    pub fn ours(&self) -> (f64, f64) {
+    pub(crate) fn ours(&self) -> (f64, f64) {
         let sent = |units: f64, exchanges: f64| PARAMETERS as f64 * units * exchanges / TERA;
         (sent(UNITS.0, self.steps()), sent(UNITS.1, self.steps() / PERIOD))
     }
 
     /// Bytes of all blobs that one peer makes, scales of the codec's blocks included.
     #[must_use]
-    pub fn blobs(&self) -> f64 {
+    pub(crate) fn blobs(&self) -> f64 {
         Codec::E3M0.encoded_len(PARAMETERS as usize) as f64 * self.steps() / PERIOD
     }
 }

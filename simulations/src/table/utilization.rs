@@ -113,7 +113,7 @@ pub struct Cell {
 impl Row {
     /// The cells, by target.
     #[must_use]
-    pub fn cells(&self, bits: Bits) -> [Cell; 5] {
+    pub(crate) fn cells(&self, bits: Bits) -> [Cell; 5] {
         let curve: Vec<f64> =
             (0..POINTS).map(|point| self.exchange.utilization(self.size, bits, bandwidth(point))).collect();
         std::array::from_fn(|target| {
@@ -142,7 +142,7 @@ fn nearest(gigabits: f64) -> usize {
 impl Exchange {
     /// Its name in the paper.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Exchange::DataParallel => "data parallel",
             Exchange::DiLoCo => "DiLoCo",

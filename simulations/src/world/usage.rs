@@ -41,7 +41,7 @@ impl World {
         let manifest = &self.charter.manifest;
         let counted_steps = match self.charter.counts_rounds() {
             // The token count is the mean over the sites, not the sum.
-            true => self.contributions().map(f64::from).sum::<f64>() / f64::from(manifest.method.streams()),
+            true => self.contributions().map(f64::from).sum::<f64>() / f64::from(manifest.method.fragments()),
             false => {
                 let tokens = self.certified().control.counted_tokens - self.genesis.control.counted_tokens;
                 tokens as f64 / (u64::from(manifest.training.batch) * self.charter.tokens_per_sample()) as f64

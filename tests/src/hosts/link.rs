@@ -90,7 +90,7 @@ impl Link {
     }
 
     /// Its first IPv6 address; all others that begin with the same 32 bits are its own, too.
-    pub fn ipv6(&self) -> Option<Ipv6Addr> {
+    pub(crate) fn ipv6(&self) -> Option<Ipv6Addr> {
         (self.families != Families::V4).then(|| Ipv6Addr::new(0x2a00, self.number.into(), 0, 0, 0, 0, 0, 1))
     }
 

@@ -11,7 +11,6 @@ mod limits;
 mod links;
 mod many_peers;
 mod stalls;
-mod throttled;
 mod whole_job;
 mod wire;
 
@@ -30,7 +29,6 @@ enum Measurement {
     #[command(name = "crowd")]
     ManyPeers(many_peers::Arguments),
     WholeJob(whole_job::Arguments),
-    Throttled(throttled::Arguments),
     Homes(homes::Arguments),
     Wire(wire::Arguments),
 }
@@ -42,7 +40,6 @@ fn main() -> ExitCode {
         Measurement::Links(arguments) => links::run(arguments),
         Measurement::ManyPeers(arguments) => many_peers::run(arguments),
         Measurement::WholeJob(arguments) => whole_job::run(arguments),
-        Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Homes(arguments) => homes::run(arguments),
         Measurement::Wire(arguments) => wire::run(arguments),
     };

@@ -14,7 +14,7 @@ impl CpuEngine {
     }
 
     /// Passes the bytes of [`CpuEngine::save`] to `put` in pieces.
-    pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) {
+    pub(crate) fn save_to(&self, put: &mut dyn FnMut(&[u8])) {
         let arrays = [&self.parameters[..], &self.first, &self.second];
         let read = |array: usize, range, into: &mut [f32]| {
             into.copy_from_slice(&arrays[array][range]);

@@ -27,7 +27,7 @@ impl GpuEngine {
     ///
     /// # Panics
     /// If `values` has the wrong number of parameters.
-    pub fn set_base(&mut self, values: &[f32]) {
+    pub(crate) fn set_base(&mut self, values: &[f32]) {
         self.upload_base(values.len(), Weights::Floats(values));
     }
 

@@ -106,24 +106,12 @@ impl ChatTemplate {
         probes.iter().all(|(_, content)| text.contains(content))
     }
 
-    /// Renders a conversation for training. `json` is an object with `messages`, and optionally `tools`, `documents`
-    /// and `chat_template_kwargs`.
+    /// Renders a conversation for training, and returns what the user should know about it. `json` is an object with `messages`, and optionally
+    /// `tools`, `documents` and `chat_template_kwargs`.
     ///
     /// # Errors
     /// Fails if it is not a conversation, the template rejects it, or the assistant's turns cannot be found.
-    pub fn conversation(&self, json: &str, tokenizer: &Tokenizer) -> Result<Rendered, String> {
-        self.checked_conversation(json, tokenizer).map(|(rendered, _)| rendered)
-    }
-
-    /// Like [`ChatTemplate::conversation`], and also returns what the user should know about it.
-    ///
-    /// # Errors
-    /// As [`ChatTemplate::conversation`].
-    pub fn checked_conversation(
-        &self,
-        json: &str,
-        tokenizer: &Tokenizer,
-    ) -> Result<(Rendered, Findings), String> {
+    pub fn conversation(&self, json: &str, tokenizer: &Tokenizer) -> Result<(Rendered, Findings), String> {
         let mut conversation = Conversation::parse(json)?;
         self.convert_unread(&mut conversation);
         let render = |conversation: &mut Conversation| {

@@ -136,7 +136,7 @@ impl<'a> Source<'a> {
 
     /// Whether it is plain text that needs no conversion.
     #[must_use]
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         matches!(self.container, Container::Text(_, true))
     }
 

@@ -321,7 +321,7 @@ impl<'a> Dataset<'a> {
                     .tokenizer
                     .as_ref()
                     .ok_or("conversations need a tokenizer; pass the model's with --tokenizer")?;
-                let (rendered, findings) = template.checked_conversation(json, tokenizer)?;
+                let (rendered, findings) = template.conversation(json, tokenizer)?;
                 let end_token = template.end_token(tokenizer);
                 summary.add_conversation(&rendered.omitted, findings, end_token.is_some());
                 let special = [self.begin.first().copied(), end_token];

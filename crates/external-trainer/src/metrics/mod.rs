@@ -50,7 +50,7 @@ impl Metrics {
             .filter(Metrics::is_possible)
     }
 
-    pub fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         let shares = [self.accuracy, self.balanced_accuracy, self.auc];
         self.rows > 0
             && self.loss.is_finite()
@@ -120,7 +120,7 @@ impl Criterion {
     }
 
     /// The metric, with the sign by which lower is better.
-    pub fn cost(&self, metrics: &Metrics) -> Option<f32> {
+    pub(crate) fn cost(&self, metrics: &Metrics) -> Option<f32> {
         let value = match self.name.as_deref() {
             None | Some("loss") => metrics.loss,
             Some("accuracy") => metrics.accuracy?,

@@ -213,7 +213,8 @@ impl Control {
     }
 
     /// Counts of what was dropped under load since the start.
-    pub fn dropped(&self) -> Dropped {
+    #[cfg(test)]
+    pub(crate) fn dropped(&self) -> Dropped {
         let counters = &self.shared.dropped;
         Dropped {
             commands: counters.commands.load(Ordering::Relaxed),

@@ -18,7 +18,7 @@ use driftless_protocol::method::{Combine, Method, TernLoCo};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{Circumstances, Plan};
 
-pub(crate) use search::{Search, UTILIZATION};
+pub(crate) use search::Search;
 pub use speedup::Speedup;
 pub use training::set_training;
 
@@ -27,7 +27,7 @@ use crate::presets::Overrides;
 /// Whether a model on a shared dataset gets the planned method, TernLoCo. It does not if another method is named, or is implied by a
 /// dense codec or a robust aggregation.
 #[must_use]
-pub fn suits(model: &Model, given: &Overrides) -> bool {
+pub(crate) fn suits(model: &Model, given: &Overrides) -> bool {
     (model.is_of_texts() || model.is_external())
         && given.method.is_none()
         && given.codec.is_none_or(|codec| !codec.is_dense() && codec != Codec::Masked)

@@ -18,7 +18,6 @@ pub use extensions::derive_extensions;
 use crate::defaults::{clip_for, method_for};
 use crate::planning::{self, Choice, Recipe, Search, SearchSpace, Speedup};
 use crate::presets::Overrides;
-use crate::sizing::Open;
 use crate::{external, named, one_byte, seats, sites, tuning};
 
 /// The compute-optimal length of a run, by the Chinchilla rule.
@@ -62,6 +61,17 @@ pub struct Requested {
     pub open: Open,
     /// Whether the optimizer takes time and messages take bandwidth, as they do outside the simulator.
     pub has_overheads: bool,
+}
+
+/// Which settings the creator has left open.
+#[derive(Debug, Clone, Copy)]
+pub struct Open {
+    /// The method and its codec.
+    pub method: bool,
+    /// The period.
+    pub period: bool,
+    /// Whether the mean is encoded.
+    pub aggregation: bool,
 }
 
 /// The settings of a session.

@@ -13,7 +13,6 @@ use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
 
 use super::advice::has_nvidia_device;
-use super::budget::Budget;
 use super::gpu_driver::{self, DriverError};
 use super::preparation;
 
@@ -155,15 +154,7 @@ impl Compute {
         }
     }
 
-    /// Creates an engine with all parameters zero, and logs its device.
-    ///
-    /// # Errors
-    /// The device does not exist or cannot train this model.
-    pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
-        self.engine_for(shape.into(), options, None, Budget::under(None).for_gpu(0))
-    }
-
-    /// As [`Compute::engine`], for a model that may have trained token rows and a frozen base.
+    /// An engine on the chosen device, for a model that may have trained token rows and a frozen base.
     pub(crate) fn engine_for(
         &self,
         trained: TrainedShape,

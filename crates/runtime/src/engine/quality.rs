@@ -91,7 +91,7 @@ impl Classes {
 }
 
 /// The index of the largest probability (argmax).
-pub fn likeliest(row: &[f32]) -> usize {
+pub(crate) fn likeliest(row: &[f32]) -> usize {
     (1..row.len()).fold(0, |best, at| if row[at] > row[best] { at } else { best })
 }
 

@@ -182,11 +182,6 @@ impl Offline {
         let file = self.charter.manifest.origin.base()?;
         Some(self.folder.blobs().join(file.root.to_string()))
     }
-
-    /// The folder of the tokenized dataset cache.
-    pub fn token_cache(&self) -> PathBuf {
-        self.folder.path().join("tokens")
-    }
 }
 
 /// Finds the session folder that `argument` names: a folder, or a session of `dir`.

@@ -34,7 +34,7 @@ pub struct SiteStatistics {
 
 impl SiteStatistics {
     /// The share of its time in which it waited.
-    pub fn idle(&self) -> f64 {
+    pub(crate) fn idle(&self) -> f64 {
         let all = self.trained + self.waited;
         if all > 0.0 { self.waited / all } else { 0.0 }
     }

@@ -182,7 +182,7 @@ impl Terms {
     ///
     /// # Errors
     /// A parameter is out of range, or the method is not covered.
-    pub fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
+    pub(crate) fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
         self.check()?;
         if manifest.method.allows_noise() { Ok(()) } else { Err(PrivacyError::Method) }
     }

@@ -26,7 +26,7 @@ impl SlowLine {
     }
 
     /// What to do about it.
-    pub fn remedy(&self) -> String {
+    pub(crate) fn remedy(&self) -> String {
         format!("to train as well, restart this program with {} {} or more", self.option, self.slowest)
     }
 }

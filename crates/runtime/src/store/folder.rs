@@ -70,11 +70,6 @@ impl Folder {
         &self.path
     }
 
-    /// The user's settings.
-    pub fn config(&self) -> PathBuf {
-        self.path.join("config.toml")
-    }
-
     /// Takes the folder for this process; fails with the other one's pid if it is taken.
     pub fn lock(&self) -> Result<FolderLock, StoreError> {
         FolderLock::take(&self.path)
@@ -280,12 +275,12 @@ impl SessionFolder {
     }
 
     /// Local training state.
-    pub fn checkpoints(&self) -> PathBuf {
+    pub(crate) fn checkpoints(&self) -> PathBuf {
         self.path.join("checkpoints")
     }
 
     /// The database of votes and signatures, and the record of what is durable.
-    pub fn db(&self) -> PathBuf {
+    pub(crate) fn db(&self) -> PathBuf {
         self.path.join("db")
     }
 
@@ -295,7 +290,7 @@ impl SessionFolder {
     }
 
     /// Logs.
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.path.join("log")
     }
 

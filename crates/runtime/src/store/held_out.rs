@@ -38,7 +38,7 @@ pub fn all(folder: &SessionFolder) -> BTreeMap<PeerKey, Figures> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn keep(folder: &SessionFolder, member: PeerKey, metrics: Figures) -> Result<(), StoreError> {
+pub(crate) fn keep(folder: &SessionFolder, member: PeerKey, metrics: Figures) -> Result<(), StoreError> {
     let mut known = all(folder);
     known.insert(member, metrics);
     folder.put(FILE, &serde_json::to_vec(&known).unwrap_or_default())

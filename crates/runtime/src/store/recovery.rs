@@ -136,7 +136,7 @@ pub(super) fn recover(
 
 impl SessionStore {
     /// Reads from the open store what a restart would recover, except the checkpoint.
-    pub fn reload(&mut self) -> Result<Recovered, StoreError> {
+    pub(crate) fn reload(&mut self) -> Result<Recovered, StoreError> {
         self.settle(true)?;
         let snapshot = self.snapshots.read_newest(&self.shape)?;
         let base = snapshot.as_ref().map_or(0, Snapshot::height);

@@ -111,7 +111,8 @@ impl SessionStore {
     }
 
     /// Disk usage since the store was opened.
-    pub fn disk_use(&self) -> DiskUse {
+    #[cfg(test)]
+    pub(crate) fn disk_use(&self) -> DiskUse {
         self.reader().disk_use()
     }
 
@@ -181,7 +182,7 @@ impl SessionStore {
     }
 
     /// Whether every blob is kept that a block names.
-    pub fn keeps_history(&self) -> bool {
+    pub(crate) fn keeps_history(&self) -> bool {
         self.options.keep_history
     }
 
@@ -298,12 +299,12 @@ impl StoreReader {
     }
 
     /// Disk usage since the store was opened, including blobs and pages.
-    pub fn disk_use(&self) -> DiskUse {
+    pub(crate) fn disk_use(&self) -> DiskUse {
         self.disk.meter.total() + self.blobs.disk_use() + self.pages.disk_use()
     }
 
     /// The newest snapshot, as offered to a joining peer that knows the voters up to `since`.
-    pub fn snapshot_offer(&self, since: Height) -> Option<SnapshotOffer> {
+    pub(crate) fn snapshot_offer(&self, since: Height) -> Option<SnapshotOffer> {
         let offer = self.offer.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let seatings = self.seatings.between(since, offer.block.block.height);
         Some(SnapshotOffer { seatings, ..offer.as_ref().clone() })
@@ -327,12 +328,12 @@ impl StoreReader {
     }
 
     /// The folder of blobs, for the data plane.
-    pub fn blobs(&self) -> &Arc<BlobStore> {
+    pub(crate) fn blobs(&self) -> &Arc<BlobStore> {
         &self.blobs
     }
 
     /// The folder of pages, for the data plane.
-    pub fn pages(&self) -> &Arc<BlobStore> {
+    pub(crate) fn pages(&self) -> &Arc<BlobStore> {
         &self.pages
     }
 }

@@ -45,7 +45,7 @@ pub struct Listing {
 
 impl Listing {
     /// Whether a quorum signed the block, and the block this state.
-    pub fn is_certified(&self, charter: &Charter, committees: &Committees) -> bool {
+    pub(crate) fn is_certified(&self, charter: &Charter, committees: &Committees) -> bool {
         let digest = state_digest(&self.control, self.pages.iter().copied());
         match &self.block {
             Some(block) => committees.certifies(charter, block) && block.block.digest == digest,

@@ -46,7 +46,7 @@ pub struct StoreThread {
 
 impl StoreThread {
     /// Moves the store to its thread.
-    pub fn start(store: SessionStore, sweep: Sweep) -> std::io::Result<StoreThread> {
+    pub(crate) fn start(store: SessionStore, sweep: Sweep) -> std::io::Result<StoreThread> {
         let (jobs, receiver) = mpsc::channel(QUEUE);
         let (reported, trouble) = watch::channel(None);
         let writer = Writer { store, sweep, jobs: receiver, trouble: reported, failed: None };
@@ -55,13 +55,13 @@ impl StoreThread {
     }
 
     /// Why nothing can be written at present, if so.
-    pub fn trouble(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn trouble(&self) -> watch::Receiver<Option<String>> {
         self.trouble.clone()
     }
 
     /// Persists a record; with `sync` it is durable on return. Without, it returns immediately, and an error
     /// is returned by the next synced record.
-    pub fn persist(
+    pub(crate) fn persist(
         &self,
         record: Record,
         sync: bool,
@@ -76,14 +76,14 @@ impl StoreThread {
     }
 
     /// Snapshots below `from` may go with the next.
-    pub async fn retain(&self, from: Height) {
+    pub(crate) async fn retain(&self, from: Height) {
         if let Some(jobs) = &self.jobs {
             let _ = jobs.send(Job::Retain(from)).await;
         }
     }
 
     /// Reads back what a restart would find.
-    pub fn reload(&self) -> impl Future<Output = Result<Recovered, StoreError>> + use<> {
+    pub(crate) fn reload(&self) -> impl Future<Output = Result<Recovered, StoreError>> + use<> {
         let jobs = self.jobs.clone();
         async move {
             let (done, answer) = oneshot::channel();
@@ -93,14 +93,14 @@ impl StoreThread {
     }
 
     /// Schedules blobs for deletion.
-    pub async fn forget(&self, roots: Vec<Hash>) {
+    pub(crate) async fn forget(&self, roots: Vec<Hash>) {
         if let Some(jobs) = &self.jobs {
             let _ = jobs.send(Job::Forget(roots)).await;
         }
     }
 
     /// Writes out what is buffered and ends the thread.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
             let _ = tokio::task::spawn_blocking(move || thread.join()).await;

@@ -341,7 +341,7 @@ impl From<Event> for Report {
 }
 
 /// The `reason` field of a `paused` event.
-pub fn reason(waiting: Waiting, wait: &Wait) -> String {
+pub(crate) fn reason(waiting: Waiting, wait: &Wait) -> String {
     match wait.matter {
         Matter::Voters => waiting_for(Waiting::Quorum).into(),
         Matter::Connecting | Matter::Twin | Matter::ShownOut | Matter::Converged => wait.what.clone(),
@@ -375,7 +375,7 @@ pub(crate) fn ending_word(ending: Ending) -> &'static str {
 }
 
 /// The 16 hex digits that name a session's folder.
-pub fn short(session: Hash) -> String {
+pub(crate) fn short(session: Hash) -> String {
     let mut text = session.to_string();
     text.truncate(16);
     text

@@ -25,7 +25,7 @@ impl ParentState {
 
 impl Report {
     /// The event as text, or `None` if the progress line already covers it.
-    pub fn text(&self) -> Option<String> {
+    pub(crate) fn text(&self) -> Option<String> {
         let text = match self {
             Report::Trained { .. }
             | Report::Announced { .. }

@@ -48,7 +48,7 @@ impl Prefix {
     }
 
     /// Whether the checksum matches. It covers every bit of the prefix and the body.
-    pub fn fits(&self, session: Hash, body: &[u8]) -> bool {
+    pub(crate) fn fits(&self, session: Hash, body: &[u8]) -> bool {
         check(session, &self.bytes[..12], body) == self.bytes[12..]
     }
 

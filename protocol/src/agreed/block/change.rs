@@ -62,11 +62,6 @@ impl Change {
 }
 
 impl Block {
-    /// The owner's first change, if the block has one.
-    pub fn change(&self) -> Option<Change> {
-        self.changes().next()
-    }
-
     /// The changes that it makes. Those that come with a reset only show who the owner is.
     pub fn changes(&self) -> impl Iterator<Item = Change> {
         change_requests(&self.items).filter(|_| self.reset().is_none()).map(|request| request.content.change)

@@ -354,7 +354,7 @@ impl Block {
     }
 
     /// The masked contributions that are to be summed.
-    pub fn gathered(&self) -> Option<&Closing> {
+    pub(crate) fn gathered(&self) -> Option<&Closing> {
         match self.items.first() {
             Some(Item::Gather(closing)) => Some(closing),
             _ => None,

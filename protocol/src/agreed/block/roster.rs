@@ -17,7 +17,7 @@ pub struct RoundKey {
 
 impl RoundKey {
     /// The scope of the signature. It has no generation, so that a round survives a reset of the committee.
-    pub fn scope(session: Hash) -> Scope {
+    pub(crate) fn scope(session: Hash) -> Scope {
         Scope { session, generation: 0 }
     }
 }
@@ -39,7 +39,7 @@ impl Roster {
     }
 
     /// The round key of a site.
-    pub fn key_of(&self, site: &PeerKey) -> Option<PeerKey> {
+    pub(crate) fn key_of(&self, site: &PeerKey) -> Option<PeerKey> {
         self.keys.iter().find(|key| key.by == *site).map(|key| key.content.key)
     }
 

@@ -282,7 +282,7 @@ pub struct Sitting {
 
 impl Sitting {
     /// The initial committee, from the manifest.
-    pub fn initial(charter: &Charter) -> Sitting {
+    pub(crate) fn initial(charter: &Charter) -> Sitting {
         Sitting { since: 0, generation: 0, seats: charter.initial_seats() }
     }
 
@@ -314,7 +314,7 @@ impl Sitting {
 
     /// Advances to the committee after a block, if this committee certified it and no change of seats
     /// was skipped.
-    pub fn advance(&mut self, charter: &Charter, certified: &CertifiedBlock) -> bool {
+    pub(crate) fn advance(&mut self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let block = &certified.block;
         let next = block.seating().is_none_or(|seating| seating.before == self.since);
         if !next || !self.certifies(charter, certified) {

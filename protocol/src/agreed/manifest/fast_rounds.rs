@@ -29,7 +29,7 @@ impl FastRounds {
     }
 
     /// The encoding of their results, in a session whose others have the `usual` one.
-    pub fn encoding(self, usual: EncodedMean) -> EncodedMean {
+    pub(crate) fn encoding(self, usual: EncodedMean) -> EncodedMean {
         EncodedMean { codec: self.result, ..usual }
     }
 

@@ -336,7 +336,7 @@ impl Manifest {
     }
 
     /// How contributions in a codec are aggregated.
-    pub fn aggregation(&self, codec: Codec) -> Rules {
+    pub(crate) fn aggregation(&self, codec: Codec) -> Rules {
         Rules { codec, combine: self.combine, clip: self.clip, max_lag: self.max_lag }
     }
 

@@ -114,7 +114,7 @@ pub mod span {
         [("h", 3_600_000_000), ("min", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
     /// Writes a span in its largest whole unit.
-    pub fn serialize<S: Serializer>(span: &Span, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(span: &Span, serializer: S) -> Result<S::Ok, S::Error> {
         let whole = UNITS.iter().find(|(_, micros)| span.0 != 0 && span.0.is_multiple_of(*micros));
         let (unit, micros) = whole.unwrap_or(&("s", 1_000_000));
         serializer.collect_str(&format_args!("{}{unit}", span.0 / micros))

@@ -6,7 +6,7 @@ use crate::basics::identity::PeerKey;
 
 impl ControlPage {
     /// The most batches that a step of this member may take.
-    pub fn group_size(&self, key: &PeerKey) -> u16 {
+    pub(crate) fn group_size(&self, key: &PeerKey) -> u16 {
         self.groups.binary_search_by_key(key, |(member, _)| *member).map_or(1, |at| self.groups[at].1)
     }
 

@@ -47,7 +47,7 @@ impl ControlPage {
     }
 
     /// Whether every voter's link is so much faster than the usual one that the voters forward the updates and serve the results.
-    pub fn has_fast_voters(&self) -> bool {
+    pub(crate) fn has_fast_voters(&self) -> bool {
         let slowest = self.seats.iter().map(|key| self.uplink(key)).min().unwrap_or(0);
         slowest > 0
             && can_serve_all(slowest, self.usual_uplink(), self.members.len() as u64, self.seats.len() as u64)

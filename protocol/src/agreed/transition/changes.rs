@@ -114,7 +114,7 @@ fn check_period(manifest: &Manifest, steps: u32) -> Result<(), &'static str> {
     if matches!(manifest.pacing, Pacing::Proportional { .. }) {
         return Err("with proportional pacing, each member has a period of its own");
     }
-    if steps < u32::from(method.streams()) || steps <= method.tau() {
+    if steps < u32::from(method.fragments()) || steps <= method.tau() {
         return Err("the period must have a step for each fragment, and be longer than the method's delay");
     }
     let samples = u64::from(steps) * u64::from(manifest.training.batch);

@@ -85,7 +85,7 @@ fn fraction(text: &str) -> Option<(u32, u32)> {
 
 impl Codec {
     /// Whether the codec's parameters are within bounds. A decoded manifest may contain any values.
-    pub fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         let part = |keep: u32, of: u32| (1..of).contains(&keep) && of <= TopK::MAX_CHUNK;
         match self {
             Codec::F32 | Codec::E3M0 | Codec::Statistical | Codec::Sign | Codec::Masked => true,

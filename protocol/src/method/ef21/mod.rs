@@ -60,7 +60,7 @@ impl Ef21 {
     pub const FIRST: Codec = Codec::F32;
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         let batches = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.batches);
         need(batches, "batches", self.batches, "1 to 1048576")?;
         let gamma = within(0.0, 1.0e6, self.gamma) && self.gamma > 0.0;

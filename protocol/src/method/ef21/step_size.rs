@@ -25,7 +25,7 @@ pub struct Smoothness {
 }
 
 /// By how much a compressor slows descent down.
-pub fn xi(alpha: f64) -> f64 {
+pub(crate) fn xi(alpha: f64) -> f64 {
     (1.0 + (1.0 - alpha).sqrt()) / alpha - 1.0
 }
 
@@ -45,7 +45,8 @@ impl Smoothness {
     }
 
     /// The step size of EF21.
-    pub fn ef21(&self, alpha: f64) -> f64 {
+    #[cfg(test)]
+    pub(crate) fn ef21(&self, alpha: f64) -> f64 {
         1.0 / (self.whole + self.quadratic_mean() * xi(alpha))
     }
 

@@ -93,7 +93,7 @@ impl FedCompass {
     }
 
     /// The scheduler's settings.
-    pub fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> Rules {
         Rules {
             most_steps: self.most_steps,
             least_steps: self.least_steps,

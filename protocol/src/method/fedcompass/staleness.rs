@@ -39,7 +39,7 @@ impl Staleness {
     }
 
     /// Checks that the parameters give valid weights.
-    pub fn check(self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(self) -> Result<(), MethodNumberError> {
         let sound = |number: f64| (0.0..=Staleness::MOST).contains(&number);
         match self {
             Staleness::Polynomial { a } => need(sound(a), "staleness.a", a, "0 to 1000"),

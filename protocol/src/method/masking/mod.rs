@@ -80,7 +80,7 @@ pub struct Mask {
 
 impl Sealed {
     /// Checks that a contribution of `site` can be summed with those of the sampled sites.
-    pub fn check(&self, site: &PeerKey, selected: &[PeerKey]) -> Result<(), &'static str> {
+    pub(crate) fn check(&self, site: &PeerKey, selected: &[PeerKey]) -> Result<(), &'static str> {
         let sites = self.sites.len();
         let has = |key| self.sites.binary_search(key).is_ok();
         let ascending = self.sites.windows(2).all(|pair| pair[0] < pair[1]);

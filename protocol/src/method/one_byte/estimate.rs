@@ -35,7 +35,7 @@ pub enum Estimator {
 impl Estimator {
     /// The bytes of a step's samples. `loss` evaluates the parameters perturbed by a distance along a
     /// sample's direction; with distance 0 the sample is irrelevant.
-    pub fn measure<E>(
+    pub(crate) fn measure<E>(
         self,
         samples: u16,
         epsilon: f32,

@@ -56,12 +56,12 @@ impl Log {
     }
 
     /// The last step in which it was listed.
-    pub fn last(&self) -> Option<u32> {
+    pub(crate) fn last(&self) -> Option<u32> {
         self.steps.last().copied()
     }
 
     /// The bytes of its samples in a step, if it was listed.
-    pub fn at(&self, step: u32) -> Option<&[u8]> {
+    pub(crate) fn at(&self, step: u32) -> Option<&[u8]> {
         let index = self.steps.binary_search(&step).ok()?;
         self.bytes.get(index * self.samples..(index + 1) * self.samples)
     }
@@ -75,7 +75,7 @@ impl Log {
     }
 
     /// Decodes the log of a batch of `steps` steps with `samples` samples each.
-    pub fn decode(bytes: &[u8], steps: u32, samples: u16) -> Result<Log, LogError> {
+    pub(crate) fn decode(bytes: &[u8], steps: u32, samples: u16) -> Result<Log, LogError> {
         let bits = steps.div_ceil(8) as usize;
         let (listed, bytes) = bytes.split_at_checked(bits).ok_or(LogError::Short)?;
         let listed = |step: &u32| listed[*step as usize / 8] & (1 << (step % 8)) != 0;

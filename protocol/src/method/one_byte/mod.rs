@@ -85,18 +85,18 @@ impl OneByte {
     }
 
     /// The direction of a member's sample in a step.
-    pub fn direction(&self, opening: &Opening, step: u32, member: PeerKey, sample: u16) -> Direction {
+    pub(crate) fn direction(&self, opening: &Opening, step: u32, member: PeerKey, sample: u16) -> Direction {
         Direction::new(self.directions, opening, step, member, sample)
     }
 
     /// The largest size of a contribution: the samples of all steps, and the bitmap of steps.
-    pub fn blob_bytes(&self) -> u64 {
+    pub(crate) fn blob_bytes(&self) -> u64 {
         let samples = u64::from(self.batch_steps) * u64::from(self.samples);
         u64::from(self.batch_steps.div_ceil(8)) + samples
     }
 
     /// The number of steps in a contribution of this size, if the size is possible.
-    pub fn steps_of(&self, bytes: u64) -> Option<u32> {
+    pub(crate) fn steps_of(&self, bytes: u64) -> Option<u32> {
         let samples = bytes.checked_sub(u64::from(self.batch_steps.div_ceil(8)))?;
         let whole = samples.is_multiple_of(u64::from(self.samples));
         let steps = u32::try_from(samples / u64::from(self.samples)).ok()?;
@@ -104,7 +104,7 @@ impl OneByte {
     }
 
     /// Checks that the hyperparameters are within their bounds.
-    pub fn check(&self) -> Result<(), MethodNumberError> {
+    pub(crate) fn check(&self) -> Result<(), MethodNumberError> {
         let Self { estimator, directions: _, samples, batch_steps, staleness, epsilon, rate, audit } = self;
         let fewest = if *estimator == Estimator::Fzoo { 2 } else { 1 };
         let some = (fewest..=Self::MAX_SAMPLES).contains(&u32::from(*samples));

@@ -40,7 +40,7 @@ impl Grace {
     }
 
     /// Records a closed slot. If the median member did not contribute, nothing is learned.
-    pub fn observe(&mut self, arrivals: &[Time], drawn: usize) {
+    pub(crate) fn observe(&mut self, arrivals: &[Time], drawn: usize) {
         let (enough, middle) = (arrivals.get(self.quorum(drawn) - 1), arrivals.get(drawn / 2));
         let Some((enough, middle)) = enough.zip(middle) else { return };
         if self.spreads.len() == KEPT {

@@ -27,7 +27,7 @@ impl Cadence {
     }
 
     /// Whether another write is within the share.
-    pub fn is_due(&self, now: Time) -> bool {
+    pub(crate) fn is_due(&self, now: Time) -> bool {
         self.paid.since(now) <= AHEAD || Mutant::WritesAlways.lives()
     }
 
@@ -47,7 +47,7 @@ impl Cadence {
     }
 
     /// Records a write of `bytes` bytes.
-    pub fn spent(&mut self, now: Time, bytes: u64) {
+    pub(crate) fn spent(&mut self, now: Time, bytes: u64) {
         let cost = u128::from(DAY.0) * u128::from(bytes) / u128::from(self.share.max(1));
         self.paid = self.paid.max(now) + Span(u64::try_from(cost).unwrap_or(u64::MAX));
     }

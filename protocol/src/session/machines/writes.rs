@@ -96,7 +96,7 @@ impl Writes {
 
     /// The daily bytes of contributions, returned once, when they leave too little for even the rarest
     /// snapshots and checkpoints.
-    pub fn excess(&mut self, now: Time) -> Option<u64> {
+    pub(crate) fn excess(&mut self, now: Time) -> Option<u64> {
         let rate = self.rate(now);
         let exceeds = now.since(self.since) >= AT_LEAST && rate > self.budget - self.least();
         let news = exceeds && !std::mem::replace(&mut self.warned, exceeds);

@@ -271,7 +271,7 @@ impl Message {
     }
 
     /// Whether it is sent after all other outputs of a call, and does not count as a voter's sign of life.
-    pub fn is_notice(&self) -> bool {
+    pub(crate) fn is_notice(&self) -> bool {
         matches!(self, Message::Skip(_) | Message::Changes(_) | Message::TooSlow(_))
     }
 
@@ -335,7 +335,7 @@ impl Message {
     }
 
     /// The author and height, if it is a vote or a proposal.
-    pub fn statement(&self) -> Option<(PeerKey, Height)> {
+    pub(crate) fn statement(&self) -> Option<(PeerKey, Height)> {
         match self {
             Message::Propose { proposal, .. } => Some((proposal.by, proposal.content.height)),
             Message::Vote(vote) => Some((vote.by, vote.content.height)),

@@ -28,7 +28,7 @@ pub struct Choice {
 impl Choice {
     /// # Errors
     /// There are no seeds or no threads.
-    pub fn check(&self) -> Result<(), CommandError> {
+    pub(crate) fn check(&self) -> Result<(), CommandError> {
         match self.seeds.is_empty() || self.threads == 0 {
             true => {
                 Err(CommandError::Usage("--seeds must not be empty, and --threads must be at least 1".into()))

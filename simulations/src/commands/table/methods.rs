@@ -92,13 +92,13 @@ fn run_cell(
     let mut setup = row.setup_of(&arguments.model, arguments.tokens, rate, seed)?;
     scale_outer_rate(&mut setup.manifest.method, outer);
     arguments.data.iter().try_for_each(|text| setup.set_text(text))?;
-    let Some(known) = known else { return row.run_in(setup, progress) };
+    let Some(known) = known else { return row.run(setup, progress) };
     let (session, fingerprint) = (setup.sealed_manifest().id(), row.fingerprint(setup.clone())?);
     if let Some(outcome) = known.find(session, fingerprint)? {
         progress.add(arguments.tokens);
         return Ok(outcome);
     }
-    let outcome = row.run_in(setup, progress)?;
+    let outcome = row.run(setup, progress)?;
     let run = Run {
         row: row.name.into(),
         model: arguments.model.clone(),
@@ -161,7 +161,7 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
         _ => {
             let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>() as f64;
             let streams =
-                f64::from(row.setup_of(model, TOKENS, rate, 0).map_err(failed)?.manifest.method.streams());
+                f64::from(row.setup_of(model, TOKENS, rate, 0).map_err(failed)?.manifest.method.fragments());
             let bytes = sum(|outcome| outcome.bytes);
             (
                 8.0 * bytes / (sum(|outcome| outcome.contributions) * parameters / streams),

@@ -217,13 +217,6 @@ impl Cluster {
         child.0.wait().map_err(Failure::system(format!("peer {peer}")))
     }
 
-    /// Processes the output for this long.
-    pub fn pass(&mut self, span: Duration) -> Result<(), Failure> {
-        let end = Instant::now() + span;
-        while self.listen(end)? {}
-        Ok(())
-    }
-
     /// Listens until `wanted` holds; returns how long that took.
     pub fn until(
         &mut self,

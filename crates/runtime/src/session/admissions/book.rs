@@ -39,7 +39,7 @@ pub struct InvitationOptions {
 
 impl InvitationOptions {
     /// The grant to put into the ticket.
-    pub fn grant(&self) -> Grant {
+    pub(crate) fn grant(&self) -> Grant {
         let guest = match self.key {
             Some(key) => Guest::Key(key),
             None if self.once => Guest::One,

@@ -194,7 +194,8 @@ impl Node {
     }
 
     /// This peer's signer.
-    pub fn signer(&self) -> &Signer {
+    #[cfg(test)]
+    pub(crate) fn signer(&self) -> &Signer {
         &self.inner.signer
     }
 

@@ -55,12 +55,12 @@ impl ChainReader {
     }
 
     /// The height up to which nothing may be missing, if the folder says so.
-    pub fn acknowledged(&self) -> Option<Height> {
+    pub(crate) fn acknowledged(&self) -> Option<Height> {
         self.acknowledged
     }
 
     /// The unfinished record at the end, if any, once all blocks have been read.
-    pub fn torn(&self) -> Option<TornTail> {
+    pub(crate) fn torn(&self) -> Option<TornTail> {
         let torn = self.walk.torn()?;
         Some(TornTail { file: torn.path.clone(), offset: torn.offset, height: torn.height })
     }

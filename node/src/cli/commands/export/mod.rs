@@ -122,7 +122,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         (Some(base), _) => {
             let base =
                 if base.is_empty() && frozen.is_some() { &frozen::name(&offline, output) } else { base };
-            huggingface::export_adapters_and_rows(into, &trained, &parameters, frozen.as_ref(), base, &how)?
+            huggingface::export_adapters(into, &trained, &parameters, frozen.as_ref(), base, &how)?
         }
         (None, Some(quantized)) if quantized.quantization().is_some() => {
             let scratch = tempfile::tempdir_in(into).map_err(files::failed(into))?;

@@ -198,32 +198,3 @@ proptest! {
         }
     }
 }
-
-/// `cargo test -p driftless-protocol codec_speed -- --ignored --nocapture`
-#[test]
-#[ignore = "a measurement"]
-fn codec_speed() {
-    let values = standard_normal(1 << 22, 5);
-    for codec in all() {
-        let mut bytes = Vec::new();
-        let mut out = vec![0.0; values.len()];
-        let rate = |what: &str, work: &mut dyn FnMut()| {
-            work();
-            let start = std::time::Instant::now();
-            (0..5).for_each(|_| work());
-            let rate = 5.0 * 4.0 * values.len() as f64 / start.elapsed().as_secs_f64() / 1e9;
-            println!("{codec} {what}: {rate:.2} GB/s of f32");
-        };
-        rate("encode", &mut || {
-            bytes.clear();
-            codec.encode(&values, 1, &mut bytes).unwrap();
-        });
-        let bytes = encode(codec, &values);
-        rate("decode_into", &mut || codec.decode_into(&bytes, &mut out).unwrap());
-        let mut sum = vec![0.0; values.len()];
-        rate("decode_add", &mut || codec.decode_add(&bytes, 0.25, &mut sum).unwrap());
-        rate("norm", &mut || {
-            crate::method::norm::decoded_norm(codec, &bytes, values.len()).unwrap();
-        });
-    }
-}

@@ -171,7 +171,7 @@ impl Schedule {
     }
 
     /// Whether a client's update waits for others of its group.
-    pub fn is_waiting(&self, key: &PeerKey) -> bool {
+    pub(crate) fn is_waiting(&self, key: &PeerKey) -> bool {
         self.groups.iter().any(|group| group.updates.iter().any(|update| update.client == *key))
     }
 
@@ -217,7 +217,7 @@ impl Schedule {
     }
 
     /// Clients receive the parameters as they are now.
-    pub fn give(&mut self, keys: &[PeerKey]) {
+    pub(crate) fn give(&mut self, keys: &[PeerKey]) {
         let version = self.version;
         keys.iter().for_each(|key| {
             self.client_mut(key).into_iter().for_each(|client| client.base = version);
@@ -292,7 +292,7 @@ impl Schedule {
     }
 
     /// The first client that has been silent for too long at `now`.
-    pub fn silent(&self, rules: &Rules, now: f64) -> Option<PeerKey> {
+    pub(crate) fn silent(&self, rules: &Rules, now: f64) -> Option<PeerKey> {
         let slowest = self.clients.iter().map(|client| client.pace).fold(0.0, f64::max);
         let first = FIRST_TIMEOUT_FACTOR * f64::from(rules.most_steps) * slowest;
         let silent = |client: &&Client| {
@@ -326,14 +326,14 @@ impl Schedule {
     }
 
     /// A client goes for good.
-    pub fn leave(&mut self, rules: &Rules, now: f64, key: PeerKey) -> Outcome {
+    pub(crate) fn leave(&mut self, rules: &Rules, now: f64, key: PeerKey) -> Outcome {
         let outcome = self.lose(rules, now, key);
         self.clients.retain(|client| client.key != key);
         outcome
     }
 
     /// Aggregates the remaining late updates at the end of the session.
-    pub fn finish(&mut self, rules: &Rules) -> Vec<Weighted> {
+    pub(crate) fn finish(&mut self, rules: &Rules) -> Vec<Weighted> {
         let mut rest = std::mem::take(&mut self.late);
         rest.extend(self.groups.iter_mut().flat_map(|group| std::mem::take(&mut group.updates)));
         self.aggregate(rules, rest)

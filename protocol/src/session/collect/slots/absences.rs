@@ -106,7 +106,7 @@ impl Slots {
     }
 
     /// Records that a peer is connected.
-    pub fn came(&mut self, peer: &PeerKey) {
+    pub(crate) fn came(&mut self, peer: &PeerKey) {
         self.gone.remove(peer);
     }
 

@@ -55,7 +55,12 @@ impl Slots {
     }
 
     /// Validates an announcement, including its signature.
-    pub fn receive(&mut self, now: Time, ground: Ground<'_>, signed: &Signed<Announcement>) -> Verdict {
+    pub(crate) fn receive(
+        &mut self,
+        now: Time,
+        ground: Ground<'_>,
+        signed: &Signed<Announcement>,
+    ) -> Verdict {
         let announcement = &signed.content;
         let slot = announcement.slot;
         let Some(next) = ground.state.control.closed.get(usize::from(slot.stream)) else {
@@ -177,7 +182,7 @@ impl Slots {
 
     /// Evidence against members for which a block counts a different contribution from the one they
     /// announced here.
-    pub fn contradictions(&self, ground: Ground<'_>, block: &Block) -> Vec<Evidence> {
+    pub(crate) fn contradictions(&self, ground: Ground<'_>, block: &Block) -> Vec<Evidence> {
         let mut found = Vec::new();
         for closing in block.closings() {
             let base = ground.base(closing.slot);

@@ -86,7 +86,7 @@ impl LinkAllowance {
 
 impl Slots {
     /// Whether a proposal counts what this voter disputes.
-    pub fn objects(&self, now: Time, ground: Ground<'_>, closings: &[&Closing]) -> bool {
+    pub(crate) fn objects(&self, now: Time, ground: Ground<'_>, closings: &[&Closing]) -> bool {
         closings.iter().any(|closing| {
             let Some(open) = self.open.get(&closing.slot) else { return false };
             let key = |counted: &Counted| {
@@ -156,7 +156,7 @@ impl Slots {
     /// The member that a proposal unfairly omits, if any: before this voter's own deadline it leaves out
     /// a valid contribution whose blob this voter holds, or it closes a slot before the selected members
     /// had time to contribute.
-    pub fn omitted(&self, now: Time, closings: &[&Closing]) -> Option<PeerKey> {
+    pub(crate) fn omitted(&self, now: Time, closings: &[&Closing]) -> Option<PeerKey> {
         closings.iter().find_map(|closing| {
             let open = self.open.get(&closing.slot)?;
             if self.is_late(now, closing.slot, open) {
@@ -175,12 +175,12 @@ impl Slots {
     }
 
     /// Whether an open slot has all the contributions that it waits for.
-    pub fn is_whole(&self, slot: Slot) -> bool {
+    pub(crate) fn is_whole(&self, slot: Slot) -> bool {
         self.open.get(&slot).is_some_and(OpenSlot::is_whole)
     }
 
     /// Contributions to an open slot that this voter would propose.
-    pub fn usable(&self, slot: Slot) -> usize {
+    pub(crate) fn usable(&self, slot: Slot) -> usize {
         self.open.get(&slot).map_or(0, |open| open.proposable().len())
     }
 

@@ -143,7 +143,7 @@ impl Slots {
     /// No slot is open before the first `refresh`.
     pub fn new(charter: &Charter) -> Slots {
         let bounds = charter.manifest.deadline;
-        let streams = usize::from(charter.manifest.method.streams());
+        let streams = usize::from(charter.manifest.method.fragments());
         Slots {
             open: BTreeMap::new(),
             early: BTreeMap::new(),
@@ -171,10 +171,10 @@ impl Slots {
     }
 
     /// Reports the sizes and bounds of its collections.
-    pub fn holdings(&self, charter: &Charter, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, charter: &Charter, to: Tell<'_>) {
         let method = &charter.manifest.method;
         let (streams, contributors) =
-            (usize::from(method.streams()), usize::from(charter.manifest.max_contributors));
+            (usize::from(method.fragments()), usize::from(charter.manifest.max_contributors));
         let fullest = |held: fn(&OpenSlot) -> usize| self.open.values().map(held).max().unwrap_or(0);
         // Those of the head stay while a state is rebuilt from an older one.
         report_size(to, "open slots", self.open.len(), 2 * streams * method.window() as usize);
@@ -210,7 +210,7 @@ impl Slots {
 
     /// Adopts a new head: closed slots go, new ones open. Returns early announcements that now
     /// have their slot and must be received again.
-    pub fn refresh(&mut self, now: Time, ground: Ground<'_>) -> Vec<Signed<Announcement>> {
+    pub(crate) fn refresh(&mut self, now: Time, ground: Ground<'_>) -> Vec<Signed<Announcement>> {
         let timed = timed_slot_time(ground);
         self.is_timed = ground.charter.timed_rounds(&ground.state.control).is_some();
         self.certified_slot_time = timed.or_else(|| certified_slot_time(ground));
@@ -316,7 +316,7 @@ impl Slots {
     }
 
     /// Blobs announced and not here yet, with their authors.
-    pub fn missing(&self) -> Vec<(Hash, u64, PeerKey)> {
+    pub(crate) fn missing(&self) -> Vec<(Hash, u64, PeerKey)> {
         let entries = self.open.values().flat_map(|open| open.entries.values());
         let missing = entries.filter(|entry| !entry.held && entry.rejected.is_none());
         missing
@@ -334,14 +334,14 @@ impl Slots {
     }
 
     /// The blobs announced for open slots.
-    pub fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
         let entries =
             self.open.iter().flat_map(|(slot, open)| open.entries.values().map(|entry| (*slot, entry)));
         entries.filter_map(|(slot, entry)| Some((slot, blob_root(&entry.counted.payload)?)))
     }
 
     /// All of them.
-    pub fn roots(&self) -> BTreeSet<Hash> {
+    pub(crate) fn roots(&self) -> BTreeSet<Hash> {
         self.blobs().map(|(_, root)| root).collect()
     }
 
@@ -358,7 +358,7 @@ impl Slots {
     }
 
     /// Whether a slot is among the open ones.
-    pub fn is_open(&self, slot: Slot) -> bool {
+    pub(crate) fn is_open(&self, slot: Slot) -> bool {
         self.open.contains_key(&slot)
     }
 }

@@ -71,7 +71,7 @@ impl Training {
     }
 
     /// A contribution that was to be announced will not be.
-    pub fn withdraw(&mut self, slot: Slot) {
+    pub(crate) fn withdraw(&mut self, slot: Slot) {
         let stream = &mut self.shared.streams[usize::from(slot.stream)];
         stream.in_flight.retain(|flight| flight.ordinal != slot.ordinal);
     }

@@ -95,7 +95,7 @@ impl Batches {
 /// What `session::one_byte` needs to step through a batch.
 impl Training {
     /// The current batch.
-    pub fn batch(&self) -> Option<&Batch> {
+    pub(crate) fn batch(&self) -> Option<&Batch> {
         if let Schedule::Batches(batches) = &self.schedule { batches.current.as_deref() } else { None }
     }
 
@@ -116,7 +116,7 @@ impl Training {
     }
 
     /// Records a step that this peer measured.
-    pub fn measured(&mut self) {
+    pub(crate) fn measured(&mut self) {
         self.shared.step += 1;
     }
 

@@ -105,7 +105,7 @@ impl Training {
     }
 
     /// The pending changes that theta needs before a final checkpoint, even if they are not due yet.
-    pub fn settle(&mut self, state: &State) -> Option<Work> {
+    pub(crate) fn settle(&mut self, state: &State) -> Option<Work> {
         match &mut self.schedule {
             Schedule::Co2(co2) => co2.settle(&mut self.shared, state),
             Schedule::Batches(batches) => batches.settle(&mut self.shared, state),
@@ -182,7 +182,7 @@ impl Training {
     }
 
     /// The state to save; theta must be settled.
-    pub fn save(&self) -> SavedTraining {
+    pub(crate) fn save(&self) -> SavedTraining {
         self.shared.save(if let Schedule::Co2(co2) = &self.schedule { co2.in_theta() } else { InTheta::All })
     }
 
@@ -191,7 +191,7 @@ impl Training {
     /// If a contribution of this peer was counted since (or may have been), or the lease behind the
     /// uncounted work moved on, theta <- outer and only the optimizer state is kept. Otherwise theta is
     /// rebased: the next contribution carries the uncounted work, once.
-    pub fn restore(&mut self, saved: SavedTraining, state: &State, counted_since: bool) {
+    pub(crate) fn restore(&mut self, saved: SavedTraining, state: &State, counted_since: bool) {
         self.shared.step = saved.step;
         self.start_over(state);
         self.shared.forget = counted_since;
@@ -219,7 +219,7 @@ impl Training {
     }
 
     /// How long this peer works on a slot, once it knows.
-    pub fn slot_time(&self) -> Option<Span> {
+    pub(crate) fn slot_time(&self) -> Option<Span> {
         let shared = &self.shared;
         match self.schedule {
             Schedule::Timed(Timed { round: Some(round), .. }) => shared.speeds.slot_time(round),
@@ -236,7 +236,7 @@ impl Training {
     }
 
     /// Completes the slot of stream 0 that this peer has begun, if any, and starts no other.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         let shared = &mut self.shared;
         let has_begun = shared.streams[0].steps > 0;
         if has_begun && let Schedule::Timed(Timed { round: Some(_), .. }) = self.schedule {
@@ -246,7 +246,7 @@ impl Training {
     }
 
     /// Whether `finish` is complete: nothing more is trained and nothing waits for a block.
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         let has_delivered = match self.schedule {
             Schedule::Assignments(_) => Assignments::has_delivered(&self.shared),
             _ => self.why_wait().is_some() && !self.is_in_flight(),

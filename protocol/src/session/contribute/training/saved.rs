@@ -121,7 +121,7 @@ impl Shared {
 
 impl Training {
     /// Whether theta is relative to the present outer parameters, so that it can be saved.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         !self.shared.reset && self.shared.streams.iter().all(|stream| stream.changes.is_empty())
     }
 }

@@ -144,7 +144,7 @@ pub(super) enum Change {
 impl Shared {
     pub(super) fn new(charter: Arc<Charter>, me: PeerKey) -> Shared {
         Shared {
-            streams: vec![Stream::default(); charter.manifest.method.streams().into()],
+            streams: vec![Stream::default(); charter.manifest.method.fragments().into()],
             charter,
             me,
             certified: Certified::default(),
@@ -235,7 +235,7 @@ impl Shared {
 
 impl Training {
     /// Reports the sizes and bounds of its collections.
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         let Shared { charter, certified, drawn, streams, .. } = &self.shared;
         let changes = streams.iter().map(|stream| stream.changes.len()).max().unwrap_or(0);
         report_size(to, "changes of theta", changes, MAX_CHANGES);
@@ -250,7 +250,7 @@ impl Training {
     }
 
     /// Steps in 1000 seconds; 0 before the first measurement.
-    pub fn speed(&self) -> u32 {
+    pub(crate) fn speed(&self) -> u32 {
         self.shared.speed()
     }
 
@@ -303,7 +303,7 @@ impl Training {
     }
 
     /// Stops training after a failure, so that none of its results leave the peer.
-    pub fn stop(&mut self, why: Waiting) {
+    pub(crate) fn stop(&mut self, why: Waiting) {
         self.shared.stopped = Some(why);
     }
 

@@ -31,19 +31,19 @@ impl Audits {
     }
 
     /// Theta is where `others` measure this step.
-    pub fn reached<'a>(&mut self, step: u32, others: impl Iterator<Item = &'a PeerKey>) {
+    pub(crate) fn reached<'a>(&mut self, step: u32, others: impl Iterator<Item = &'a PeerKey>) {
         let Some(secret) = self.secret.filter(|_| !self.ended) else { return };
         self.step = step;
         self.due = others.filter(|key| self.share > u64::from(sampled(secret, step, key))).copied().collect();
     }
 
     /// Whom to check now, and in which step; once each.
-    pub fn take(&mut self) -> Option<(u32, PeerKey)> {
+    pub(crate) fn take(&mut self) -> Option<(u32, PeerKey)> {
         self.due.pop().map(|key| (self.step, key))
     }
 
     /// Theta has changed.
-    pub fn moved(&mut self) {
+    pub(crate) fn moved(&mut self) {
         self.due.clear();
     }
 
@@ -63,13 +63,13 @@ impl Audits {
     }
 
     /// What was found so far.
-    pub fn done(&self) -> &[Audit] {
+    pub(crate) fn done(&self) -> &[Audit] {
         &self.done
     }
 
     /// Reports the sizes and bounds of its collections, for a batch of `steps` steps and `selected`
     /// members.
-    pub fn holdings(&self, steps: usize, selected: usize, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, steps: usize, selected: usize, to: Tell<'_>) {
         report_size(to, "audited samples", self.done.len(), steps * selected);
         report_size(to, "members to be checked", self.due.len(), selected);
     }

@@ -85,17 +85,17 @@ impl Batch {
     }
 
     /// Those whose samples are listed.
-    pub fn drawn(&self) -> &[PeerKey] {
+    pub(crate) fn drawn(&self) -> &[PeerKey] {
         &self.drawn
     }
 
     /// Steps that are listed: the next list is of the step with this number.
-    pub fn listed(&self) -> u32 {
+    pub(crate) fn listed(&self) -> u32 {
         self.lists.len() as u32
     }
 
     /// Whether all steps are listed.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_cut_short || self.listed() >= self.method.batch_steps
     }
 
@@ -133,7 +133,7 @@ impl Batch {
     }
 
     /// Whether this peer measures nothing more.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.ended || self.is_full()
     }
 
@@ -144,7 +144,7 @@ impl Batch {
 
     /// The step that this peer may measure now. It skips steps that were listed without it, and then also the one that the others
     /// are measuring, for which it would be late again.
-    pub fn due(&self) -> Option<u32> {
+    pub(crate) fn due(&self) -> Option<u32> {
         let skips =
             self.is_left_out() && self.method.staleness > 0 && self.listed() + 1 < self.method.batch_steps;
         let step = self.next.max(self.listed() + u32::from(skips));
@@ -153,13 +153,13 @@ impl Batch {
     }
 
     /// The lists that must be applied to the parameters before measuring a step, from the `given`-th on.
-    pub fn behind(&self, step: u32, given: u32) -> Vec<Step> {
+    pub(crate) fn behind(&self, step: u32, given: u32) -> Vec<Step> {
         let end = step.saturating_sub(self.method.staleness);
         (given..end).filter_map(|step| self.step(step)).collect()
     }
 
     /// Notes what this peer measured; nothing where a loss was not finite.
-    pub fn measured(&mut self, step: u32, bytes: Vec<u8>) {
+    pub(crate) fn measured(&mut self, step: u32, bytes: Vec<u8>) {
         if self.due().is_none_or(|due| step > due) {
             // The result belongs to an earlier batch for the same slot.
             return;
@@ -185,14 +185,14 @@ impl Batch {
     }
 
     /// Records the result of an audit.
-    pub fn audited(&mut self, step: u32, member: PeerKey, found: Measurement) {
+    pub(crate) fn audited(&mut self, step: u32, member: PeerKey, found: Measurement) {
         if found.bytes.len() == usize::from(self.method.samples) {
             self.audits.push(Audit { member, step, listed: None, found });
         }
     }
 
     /// The audit results, together with the bytes that the lists attribute to each member.
-    pub fn found(&self) -> impl Iterator<Item = Audit> {
+    pub(crate) fn found(&self) -> impl Iterator<Item = Audit> {
         self.audits.done().iter().map(|audit| {
             let position = self.drawn.binary_search(&audit.member).ok();
             let list = self.lists.get(audit.step as usize);
@@ -217,7 +217,7 @@ impl Batch {
     }
 
     /// Reports the sizes and bounds of its collections.
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         let steps = self.method.batch_steps as usize;
         report_size(to, "steps that are listed", self.lists.len(), steps);
         report_size(to, "lists that wait for others", self.early.len(), EARLY);
@@ -226,7 +226,7 @@ impl Batch {
     }
 
     /// Own samples of steps that are not listed.
-    pub fn unlisted(&self) -> impl Iterator<Item = (u32, &[u8])> {
+    pub(crate) fn unlisted(&self) -> impl Iterator<Item = (u32, &[u8])> {
         self.own.range(self.listed()..).map(|(step, bytes)| (*step, &bytes[..]))
     }
 
@@ -274,7 +274,7 @@ impl Batch {
     }
 
     /// A step's list, either whole or without the bytes of the member that it is sent to.
-    pub fn list(&self, step: u32, without: Option<usize>) -> Option<List> {
+    pub(crate) fn list(&self, step: u32, without: Option<usize>) -> Option<List> {
         let list = self.lists.get(step as usize)?;
         let mut list = list.clone();
         if let Some(member) = without.filter(|member| list.listed >> member & 1 == 1) {
@@ -286,7 +286,7 @@ impl Batch {
     }
 
     /// This peer's contribution: its samples where they were listed as it sent them.
-    pub fn log(&self) -> Log {
+    pub(crate) fn log(&self) -> Log {
         let Some(me) = self.me else { return Log::new(self.method.samples) };
         self.log_where(me, |step, bytes| self.own.get(&step).is_some_and(|own| own == bytes))
     }

@@ -116,7 +116,7 @@ impl CatchUp {
     }
 
     /// Whether a peer has sent anything about its chain since it connected.
-    pub fn has_greeted(&self, peer: &PeerKey) -> bool {
+    pub(crate) fn has_greeted(&self, peer: &PeerKey) -> bool {
         self.heads.contains_key(peer)
     }
 
@@ -127,7 +127,7 @@ impl CatchUp {
     }
 
     /// Reports the sizes and bounds of its collections, for a state with `pages` pages.
-    pub fn holdings(&self, pages: usize, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, pages: usize, to: Tell<'_>) {
         report_size(to, "heads", self.heads.len(), MAX_HEADS);
         report_size(to, "blocks ahead", self.queued.len(), MAX_QUEUED);
         let missing = self.snapshot.as_ref().map_or(0, |pending| pending.missing.len());
@@ -147,7 +147,7 @@ impl CatchUp {
     }
 
     /// A peer went away.
-    pub fn forget(&mut self, peer: &PeerKey) {
+    pub(crate) fn forget(&mut self, peer: &PeerKey) {
         self.heads.remove(peer);
         self.highest = self.heads.values().map(Known::height).max().unwrap_or(0);
         self.will_not_answer(peer);
@@ -160,7 +160,7 @@ impl CatchUp {
 
     /// Whether there is proof of a head well beyond `head`: a snapshot to come, or a certified block
     /// that is not the very next.
-    pub fn is_behind(&self, head: Height) -> bool {
+    pub(crate) fn is_behind(&self, head: Height) -> bool {
         self.snapshot.is_some() || self.queued.last_key_value().is_some_and(|(last, _)| *last > head + 1)
     }
 
@@ -170,12 +170,12 @@ impl CatchUp {
     }
 
     /// Whether something certified is still to come: pages, or blocks beyond `head`.
-    pub fn has_more(&self, head: Height) -> bool {
+    pub(crate) fn has_more(&self, head: Height) -> bool {
         self.snapshot.is_some() || self.queued.last_key_value().is_some_and(|(last, _)| *last > head)
     }
 
     /// The highest announced head.
-    pub fn target(&self) -> Height {
+    pub(crate) fn target(&self) -> Height {
         let queued = self.queued.last_key_value().map(|(height, _)| *height);
         self.highest.max(queued.unwrap_or(0))
     }
@@ -196,7 +196,7 @@ impl CatchUp {
     }
 
     /// Keeps a certified block for its turn. Returns whether it is new and near enough.
-    pub fn queue(&mut self, head: Height, certified: CertifiedBlock) -> bool {
+    pub(crate) fn queue(&mut self, head: Height, certified: CertifiedBlock) -> bool {
         let height = certified.block.height;
         let news = height > head && height <= head + MAX_QUEUED as u64 && !self.queued.contains_key(&height);
         if news {
@@ -294,7 +294,7 @@ impl CatchUp {
 
     /// The next request, if peers announced a higher head and no request is pending: a snapshot if the
     /// gap is longer than `longest`, otherwise blocks.
-    pub fn ask(&mut self, now: Time, head: Height, longest: u64) -> Option<Ask> {
+    pub(crate) fn ask(&mut self, now: Time, head: Height, longest: u64) -> Option<Ask> {
         let useless = self.blobs_gone || self.snapshots_only;
         let next_is_here = self.queued.contains_key(&(head + 1)) && !useless;
         if self.snapshot.is_some() || next_is_here || self.target() <= head {
@@ -350,7 +350,7 @@ impl CatchUp {
     }
 
     /// When what is waited for should have come: the answer to the present question, or the next block.
-    pub fn next_timeout(&self) -> Option<Time> {
+    pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.asked.map(|(_, at)| at + REQUEST_TIMEOUT).or(self.expected)
     }
 
@@ -390,7 +390,7 @@ impl CatchUp {
     }
 
     /// Pages that are missing of the snapshot that is being fetched, and how many it has.
-    pub fn pages(&self) -> Option<(usize, usize)> {
+    pub(crate) fn pages(&self) -> Option<(usize, usize)> {
         let pending = self.snapshot.as_ref()?;
         Some((pending.missing.len(), pending.offer.pages.len()))
     }

@@ -61,7 +61,7 @@ pub(crate) fn check_offer(
     if offer.pages.len() != expected {
         return Err(OfferError::Malformed(format!("{} pages instead of {expected}", offer.pages.len())));
     }
-    if control.height != height || control.closed.len() != usize::from(charter.manifest.method.streams()) {
+    if control.height != height || control.closed.len() != usize::from(charter.manifest.method.fragments()) {
         return Err(OfferError::Malformed("the control page belongs to another height or method".into()));
     }
     Ok(())

@@ -129,7 +129,7 @@ impl Consensus {
 
     /// Continues this height from its log; once, right after `start_height`. Records of earlier
     /// heights or generations are passed over. After an error the peer observes this height.
-    pub fn replay(&mut self, now: Time, records: Vec<WalRecord>) -> Result<(), ReplayError> {
+    pub(crate) fn replay(&mut self, now: Time, records: Vec<WalRecord>) -> Result<(), ReplayError> {
         self.step(|instance| instance.replay(now, records)).unwrap_or(Ok(()))
     }
 
@@ -144,7 +144,7 @@ impl Consensus {
     }
 
     /// Begins the first attempt, if that did not happen yet.
-    pub fn enter(&mut self, now: Time) {
+    pub(crate) fn enter(&mut self, now: Time) {
         self.step(|instance| instance.enter(now));
     }
 
@@ -195,17 +195,17 @@ impl Consensus {
     }
 
     /// Runs every timer that is due at `now`.
-    pub fn handle_timeout(&mut self, now: Time) {
+    pub(crate) fn handle_timeout(&mut self, now: Time) {
         self.step(|instance| instance.timeout(now));
     }
 
     /// When `handle_timeout` is due, if ever.
-    pub fn next_timeout(&self) -> Option<Time> {
+    pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.instance.as_ref().and_then(|instance| instance.timers.next())
     }
 
     /// The next action, in order.
-    pub fn poll_output(&mut self) -> Option<ConsensusOutput> {
+    pub(crate) fn poll_output(&mut self) -> Option<ConsensusOutput> {
         self.outputs.pop_front()
     }
 
@@ -218,24 +218,18 @@ impl Consensus {
     }
 
     /// The height that is being decided; 0 before the first.
-    pub fn height(&self) -> Height {
+    pub(crate) fn height(&self) -> Height {
         self.height
     }
 
     /// The current attempt; 0 before the height is entered.
-    pub fn attempt(&self) -> Attempt {
+    pub(crate) fn attempt(&self) -> Attempt {
         self.instance.as_ref().map_or(0, Instance::attempt)
     }
 
     /// Whether the height's timers run, or ran until it was decided.
     pub(crate) fn is_entered(&self) -> bool {
         self.instance.as_ref().is_some_and(|instance| instance.entered)
-    }
-
-    /// Whether this height is decided.
-    #[cfg(test)]
-    pub fn is_decided(&self) -> bool {
-        self.instance.as_ref().is_some_and(|instance| instance.decided)
     }
 
     /// Whether this peer makes statements at this height.
@@ -260,7 +254,7 @@ impl Consensus {
     }
 
     /// Reports the sizes and bounds of its collections.
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         self.early.holdings(to);
         if let Some(instance) = &self.instance {
             instance.tally.holdings(to);

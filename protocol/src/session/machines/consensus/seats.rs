@@ -30,7 +30,7 @@ impl Seats {
     }
 
     /// Votes needed for a decision.
-    pub fn needed(&self) -> usize {
+    pub(crate) fn needed(&self) -> usize {
         self.quorum.needed(self.keys.len())
     }
 
@@ -49,7 +49,7 @@ impl Seats {
     }
 
     /// Whether statements by `key` count.
-    pub fn hears(&self, key: &PeerKey) -> bool {
+    pub(crate) fn hears(&self, key: &PeerKey) -> bool {
         self.keys.contains(key) && !self.unheard.contains(key)
     }
 

@@ -65,7 +65,7 @@ impl Scene {
     }
 
     /// Before joining: why this peer will only follow although it wants to train, and the remedy.
-    pub fn only_follows(&self, charter: &Charter, has_ticket: bool) -> Option<(String, String)> {
+    pub(crate) fn only_follows(&self, charter: &Charter, has_ticket: bool) -> Option<(String, String)> {
         let is_first_voter = charter.initial_seats().contains(&self.me);
         let issuer =
             charter.token_issuer().filter(|issuer| !has_ticket && !is_first_voter && *issuer != self.me);
@@ -74,7 +74,7 @@ impl Scene {
     }
 
     /// The note for an invitation that does not allow training; `None` if this peer's invitations do.
-    pub fn cannot_invite(&self, charter: &Charter) -> Option<String> {
+    pub(crate) fn cannot_invite(&self, charter: &Charter) -> Option<String> {
         let issuer = charter.token_issuer().filter(|issuer| *issuer != self.me)?;
         let issuer = self.who(&issuer);
         Some(match self.closed {
@@ -99,7 +99,7 @@ impl Scene {
 
     /// Explains an obstacle that has lasted from `began` until `now`. `connected` is the number of connected
     /// peers, and `files` is whether any of them can send files.
-    pub fn explain(
+    pub(crate) fn explain(
         &self,
         obstacle: &Obstacle,
         began: Time,
