@@ -212,7 +212,7 @@ fn panel(sessions: &[Phrases], columns: usize) -> String {
     rows.map(fitted).collect::<Vec<_>>().join("\n")
 }
 
-/// A count such as `1.54M`.
+/// A count such as `1.5M`.
 pub(crate) fn count(number: u64) -> String {
     bytes(number).replace(' ', "").trim_end_matches('B').into()
 }
@@ -233,7 +233,7 @@ mod tests {
         let panel = panel(&[phrases], COLUMNS);
         let rows: Vec<&str> = panel.lines().collect();
         assert!(rows.len() == 3 && rows.iter().all(|row| console::measure_text_width(row) < 80), "{panel}");
-        assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.54M tokens");
+        assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.5M tokens");
         assert!(!panel.contains('\u{1b}'));
     }
 }
