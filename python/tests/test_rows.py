@@ -232,6 +232,6 @@ def test_an_own_loader_needs_ten_rows_or_a_privacy_budget(folders, told):
         with pytest.raises(DriftlessError, match="trains on 9 distinct rows"):
             next(peer.steps(drawing(range(9))))
         next(peer.steps(drawing(range(10))))
-    with create(folders[1], *linear(), private=True, privacy_budget=8, start_with=1) as peer:
+    with create(folders[1], *linear(), private=True, privacy_budget=8, privacy_unit="site", start_with=1) as peer:
         peer._check_rows(9)
     assert told["rows"] == {10}

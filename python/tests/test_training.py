@@ -52,7 +52,7 @@ def test_sites_find_the_weights_of_their_own_datasets(folders, options):
 
 
 def test_a_privacy_budget_limits_and_logs_the_updates(folders):
-    budget = {"privacy_budget": 2.0, "privacy_noise": 4.0}
+    budget = {"privacy_budget": 2.0, "privacy_unit": "site", "privacy_noise": 4.0}
     train_together(folders, [regression()] * 2, budget, epochs=4, period=10, private=True, method="fedavg")
     *updates, audited = command(folders[1], "audit")
     # By the Renyi bound of Mironov 2017, epsilon 2 at delta 1e-5 allows 2 such updates, and tighter bounds allow 4.

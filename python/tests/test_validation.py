@@ -197,7 +197,7 @@ def test_the_final_model_can_be_the_best_and_a_site_with_a_budget_keeps_its_metr
             with peer.validate() as report:
                 report(-2.0 if step is None else -1.0, samples=100, dice=[0.25, 0.75][site])
 
-    peers = two_sites(folders, validate, {"privacy_budget": 8}, epochs=1)
+    peers = two_sites(folders, validate, {"privacy_budget": 8, "privacy_unit": "site"}, epochs=1)
     assert [peer.metrics.named["dice"] for peer in peers] == [0.25, 0.5]
     assert command(folders[1], "audit")[-1]["metrics"] == []
     assert command(folders[0], "export", "--best", "--out", folders[0] / "best")[0]["digest"] == peers[0].digest

@@ -65,8 +65,6 @@ pub struct Peer {
     pub(crate) commands: Vec<Command>,
     /// Whether its user has paused it. As in `node`, a pause outlasts a restart.
     pub(crate) paused: bool,
-    /// Whether it stays online after the session is complete.
-    pub(crate) keeps_serving: bool,
     /// Whether its disk cannot be read while it runs.
     pub(crate) unreadable: bool,
     /// An older copy of its disk.
@@ -131,7 +129,6 @@ impl Peer {
             waiting: VecDeque::new(),
             commands: Vec::new(),
             paused: false,
-            keeps_serving: false,
             unreadable: false,
             clock: Clock::new(Time(0), 0),
             session: None,
@@ -194,9 +191,6 @@ impl Peer {
         } else if let EngineKind::StandIn { .. } = self.setup.engine {
             // The stand-in has no rows, but sites that are weighted by theirs should differ.
             session.declare_rows(1 + u32::from(self.key.0[0]));
-        }
-        if self.keeps_serving {
-            session.keep_serving();
         }
         if self.paused {
             session.handle_input(now, Input::Command(Command::Pause));

@@ -199,7 +199,7 @@ fn a_site_stops_at_its_privacy_budget_and_can_audit_its_updates() {
     let node = ["--dir", text(&dir), "--listen", "127.0.0.1:0", "--threads", "1"];
     let found =
         ["new", "ward", "--data", text(&table), "--private", "--method", "fedcompass", "--model", "linear"];
-    let privacy = ["--privacy-budget", "3", "--privacy-noise", "4"];
+    let privacy = ["--privacy-budget", "3", "--privacy-unit", "site", "--privacy-noise", "4"];
     let mut new = Running::start(found.iter().chain(&privacy).chain(&node));
     let spent = |line: &Value| {
         line["text"].as_str().is_some_and(|text| text.contains("the privacy budget is used up"))

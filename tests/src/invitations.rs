@@ -103,10 +103,15 @@ fn revoke_reports_what_happened() {
     let mut member = sites.join("member", "first");
     let height = member.event("joined")["height"].as_u64();
     delegate.until("the member's block", |line| line["event"] == "block" && line["height"].as_u64() > height);
+    let mut other = sites.join("other", "first");
+    other.event("joined");
     let key = sites.key("member");
     sites.run("delegate", &format!("revoke {key}")).refused(1, &["nothing was revoked", "remove members"]);
     let removed = sites.run("creator", &format!("revoke {key} --json")).object();
-    assert_eq!((&removed["in_effect"], &removed["open_invitations"]), (&json!(true), &json!([first])));
+    assert_eq!((&removed["in_effect"], &removed["closed_invitations"]), (&json!(true), &json!([first])));
+    assert!(sites.is_shut_out("returning", "first"));
+    let since = sites.run("creator", "status --json").object()["height"].as_u64();
+    other.until("a round of the others", |line| line["counted"] == 3 && line["height"].as_u64() > since);
     let id = &first.as_str().unwrap()[..8];
     assert_eq!(sites.run("creator", &format!("revoke {id} --json")).object()["in_effect"], true);
 
@@ -192,22 +197,6 @@ fn in_a_default_session_a_revoked_or_used_invitation_and_a_banned_member_open_no
     let (banned, others) = (height("creator"), || ["member", "follower"].map(height));
     eventually("later blocks", || (height("creator") > banned + 3).then_some(()));
     assert!(others().iter().all(|height| *height <= banned), "{:?} after {banned}", others());
-}
-
-#[test]
-fn in_a_session_for_an_earlier_release_the_commands_say_who_can_still_read() {
-    let sites = Sites::new();
-    let mut manifest =
-        sites.run("creator", &format!("new ward --data @rows.csv {ENDLESS} --print-manifest")).done();
-    let table = manifest.find("[extensions.revocable_readers]").unwrap();
-    let end = table + manifest[table..].find("value = true").unwrap() + "value = true".len();
-    manifest.replace_range(table..end, "");
-    std::fs::write(sites.path("manifest.toml"), manifest).unwrap();
-    let _creator = sites.create_shared("--manifest @manifest.toml");
-    for command in ["invite --once", "invite --until 1h", "revoke @first"] {
-        let notes = sites.run("creator", command).stderr;
-        assert!(notes.contains("Anyone who was ever invited can still get"), "{command}: {notes}");
-    }
 }
 
 #[test]

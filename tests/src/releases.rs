@@ -66,11 +66,13 @@ impl Release {
     /// Repeats the commands whose output the release has recorded. Returns the height of the peer's chain.
     fn read(&self, peer: &str) -> u64 {
         let recorded = self.json(&format!("{peer}.json"));
+        let height = recorded["verify --replay"][0]["height"].as_u64().unwrap();
         for (words, printed) in recorded.as_object().unwrap() {
-            let now = self.run(peer, &words.replace("-model", "-export"));
+            // These sessions are unfinished, so an export must name its height.
+            let now = self.run(peer, &words.replace("-model", &format!("-export --height {height}")));
             assert_kept(printed, &now.into(), &format!("{} {peer} {words}", self.commit));
         }
-        recorded["verify --replay"][0]["height"].as_u64().unwrap()
+        height
     }
 
     /// Starts the creator with `first`. The others join, since its port is a new one.
@@ -150,6 +152,16 @@ fn two_voters_continue_on_a_text() {
         let mut nodes = release.start(&peers, "run", |_| String::new());
         await_common_rounds(&mut nodes, height);
         release.stop(&peers, &mut nodes);
+    }
+}
+
+#[test]
+fn in_an_invited_session_of_an_earlier_release_the_commands_say_who_can_still_read() {
+    let release = Release::unpack("247f8582");
+    let _nodes = release.start(&["text/peer-0"], "run", |_| String::new());
+    for words in ["invite --once", "invite --until 1h"] {
+        let notes = Outcome::of(&mut release.command("text/peer-0", words)).stderr;
+        assert!(notes.contains("Anyone who was ever invited can still get"), "{words}: {notes}");
     }
 }
 

@@ -17,7 +17,7 @@ use crate::error::{CommandError, no_privacy};
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::thread::slow_down;
 use driftless_runtime::privacy::stated::Stated;
-use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
+use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, Ledger, Terms, Unit};
 use driftless_runtime::store::{Folder, SessionFolder};
 
 #[derive(Debug, Clone, Default, Args)]
@@ -69,7 +69,7 @@ impl NodeFlags {
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct PrivacyFlags {
     /// Enable differential privacy with this total budget (epsilon). This site stops contributing
-    /// before the budget is exceeded. For a table, add --privacy-unit record.
+    /// before the budget is exceeded. It needs a session with --private.
     #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
     pub privacy_budget: Option<f64>,
     /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
@@ -89,16 +89,15 @@ pub(crate) struct PrivacyFlags {
     /// The delta of the budget. It should be below one over the number of records [default: 1e-5].
     #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget")]
     pub privacy_delta: Option<f64>,
-    /// What the privacy budget protects.
+    /// What the privacy budget protects [default: record, or that of a stored budget].
     #[arg(
         help_heading = "Differential privacy",
         long,
         value_enum,
         value_name = "UNIT",
-        requires = "privacy_budget",
-        default_value_t
+        requires = "privacy_budget"
     )]
-    pub privacy_unit: Unit,
+    pub privacy_unit: Option<Unit>,
     /// Send without noise, although this data folder has stated a privacy budget before.
     #[arg(help_heading = "Differential privacy", long, conflicts_with = "privacy_budget")]
     pub no_privacy_budget: bool,
@@ -116,12 +115,26 @@ impl PrivacyFlags {
         if self.no_privacy_budget { Ok(()) } else { check().map_err(no_privacy) }
     }
 
-    /// The privacy budget, if differential privacy is enabled.
-    pub(super) fn budget(&self) -> Option<Budget> {
+    /// Refuses a budget for a dataset that every peer has.
+    pub(super) fn check_private(&self, manifest: &Manifest) -> Result<(), CommandError> {
+        if self.privacy_budget.is_none() || manifest.data.is_private() {
+            return Ok(());
+        }
+        Err(CommandError::Usage("--privacy-budget needs a session with --private. In this one every peer has the dataset, so noise would protect nothing".into()))
+    }
+
+    /// The privacy budget, if differential privacy is enabled. One of the `folders` may hold it already, and then it keeps its unit.
+    pub(super) fn budget(&self, folders: impl IntoIterator<Item = SessionFolder>) -> Option<Budget> {
+        // A ledger that cannot be read is reported when the budget is stored.
+        let stored =
+            || folders.into_iter().find_map(|folder| Some(Ledger::open(&folder).ok()??.budget().unit));
         let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
         let delta = self.privacy_delta.unwrap_or(DEFAULT_DELTA);
         let terms = Terms { noise, clip: clip.unwrap_or(1.0), budget: self.privacy_budget?, delta };
-        Some(Budget { is_clip_open: clip.is_none(), ..Budget::new(terms, privacy_unit) })
+        Some(Budget {
+            is_clip_open: clip.is_none(),
+            ..Budget::new(terms, privacy_unit.or_else(stored).unwrap_or(Unit::Record))
+        })
     }
 }
 

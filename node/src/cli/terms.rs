@@ -11,6 +11,7 @@ use crate::daemon::saved;
 use crate::error::CommandError;
 use crate::error::no_privacy;
 use crate::terminal::output::Output;
+use driftless_runtime::privacy::log::Logbook;
 use driftless_runtime::privacy::{
     Budget, Disclosed, Disclosure, Ledger, Requirements, SiteRules, Terms, Unit, rows_per_update,
 };
@@ -27,6 +28,9 @@ pub(crate) struct TermsFlags {
     /// Print the session's terms, check them against the flags below, and exit without joining.
     #[arg(long, conflicts_with = "list")]
     pub show_terms: bool,
+    /// Train on this site's own data in a session whose updates anyone can fetch.
+    #[arg(long, conflicts_with = "require_closed")]
+    pub accept_open: bool,
     /// Refuse a session whose updates can be fetched without an invitation.
     #[arg(long)]
     pub require_closed: bool,
@@ -146,6 +150,11 @@ pub(super) fn accept(
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
     requirements().and_then(|all| all.check(&charter, manifest.creator())).map_err(no_privacy)?;
+    // A follower that has sent nothing has not accepted it yet.
+    let has_accepted = arguments.accept_open || Logbook::read(folder)?.is_some_and(|log| log.has_sent());
+    if trains && charter.manifest.data.is_private() && !charter.is_closed() && !has_accepted {
+        return Err(CommandError::Failed("this session is open, so anyone could fetch the updates that are computed from your data. Ask its creator for one without --open, or give --accept-open".into()));
+    }
     let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
     // A budget that was refused must not be stored, but without one the folder may have or inherit another.
     if trains && budget.is_some() {
@@ -313,11 +322,6 @@ impl SessionTerms {
     /// Risky terms warn and do not refuse, because only the user knows how sensitive the data is.
     fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.private && !self.closed {
-            warnings.push(
-                "warning: anyone can fetch the updates computed from your data; --require-closed refuses such a session".into(),
-            );
-        }
         if self.secure_aggregation && self.weighs_rows {
             warnings.push(
                 "note: updates are weighted by their sites' rows. If yours has most of them, a sum is nearly your update, and \

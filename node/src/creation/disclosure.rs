@@ -57,14 +57,10 @@ pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> R
         )));
     }
     let who = if is_public { "any peer that can connect" } else { "only an invited peer" };
-    output.note(&format!("note: {who} receives a copy of {names}; --private keeps it here"));
+    let part = if matches!(request.source, Source::Table(_)) { "the used columns of " } else { "" };
+    output.note(&format!("note: {who} receives a copy of {part}{names}; --private keeps it here"));
     if is_public && manifest.admission != Admission::Open {
         output.note("warning: an invitation is needed only to train in this session. To require one for reading too, remove [extensions.invited_readers] from the manifest");
-    }
-    if request.privacy.is_some() {
-        output.note(
-            "warning: --privacy-budget adds noise to updates only, and does not protect data that is shared",
-        );
     }
     Ok(())
 }

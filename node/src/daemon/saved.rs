@@ -70,14 +70,9 @@ pub(crate) fn promise(
         output.note("warning: this folder has written a summary of the table without noise, which the epsilon does not cover");
     }
     if ledger.budget().unit == Unit::Site {
-        let remedy = if manifest.features().record_privacy {
-            ". Use --privacy-unit record to protect each row instead"
-        } else {
-            ""
-        };
         output.note(&format!(
             "warning: this budget protects the site as a whole. Its {} updates come to an epsilon of {:.1} for one record, and \
-             their noise is so large that a few sites will learn nothing{remedy}",
+             their noise is so large that a few sites will learn nothing",
             ledger.allowed(),
             ledger.budget().record_epsilon(ledger.allowed())
         ));

@@ -39,6 +39,22 @@ pub(crate) fn state_at(
     earlier(offline, choice, false, output)
 }
 
+/// Like [`state_at`], for a command whose output passes for the session's result.
+pub(crate) fn result_at(
+    offline: Offline,
+    choice: Option<Earlier>,
+    output: Output,
+) -> Result<Offline, CommandError> {
+    if offline.may_be_behind() && !matches!(choice, Some(Earlier::Height(_))) {
+        let height = offline.state.control.height;
+        return Err(CommandError::Failed(format!(
+            "this folder has not seen the end of the session, so its model may not be the result. To catch up, run `driftless run` \
+             while another member runs `driftless serve`. For the unfinished model, give --height {height}"
+        )));
+    }
+    state_at(offline, choice, output)
+}
+
 fn earlier(
     offline: Offline,
     choice: Earlier,

@@ -56,6 +56,8 @@ pub struct Options {
     pub checkpoint_every: u32,
     /// Bytes that may be written in a day; snapshots and checkpoints are as rare as it takes.
     pub writes_per_day: u64,
+    /// Run on after the last block, for peers that were offline then, until a command ends the session.
+    pub keeps_serving: bool,
 }
 
 impl Default for Options {
@@ -68,6 +70,7 @@ impl Default for Options {
             keep_history: false,
             checkpoint_every: 4,
             writes_per_day: WRITES_PER_DAY,
+            keeps_serving: false,
         }
     }
 }

@@ -122,6 +122,7 @@ impl Session {
         if !has_trainer {
             session.trainer_detached();
         }
+        session.participation.keeps_serving = session.cx.options.keeps_serving;
         session.restart.remember_bar(&mut session.cx, recovered.bar.take());
         session.follow.snapshots.found(now, &recovered.snapshots);
         session.replay_from(now, recovered);

@@ -283,11 +283,6 @@ impl World {
         self.schedule(at, Scheduled::UserCommand { peer, command });
     }
 
-    /// Makes a peer stay online after the session is complete, from its next start on, until it is stopped.
-    pub fn keep_serving(&mut self, peer: usize) {
-        self.peers[peer].keeps_serving = true;
-    }
-
     /// Gives a peer that is up an input of its driver at a moment.
     pub fn feed(&mut self, at: Time, peer: usize, input: Input) {
         let (life, input) = (self.peers[peer].life, Box::new(input));

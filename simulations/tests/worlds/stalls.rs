@@ -189,8 +189,9 @@ fn a_member_that_was_offline_gets_the_final_model_from_a_peer_that_keeps_serving
     let mut setup = session(3, false);
     setup.manifest.stop_at = Some(8 * 6 * 3 * 10);
     setup.faults.push((at(10_000), Fault::Crash { peer: 2, outputs: 0, down: Some(Span::seconds(2_000)) }));
+    setup.peers[0].options.keeps_serving = true;
+    setup.faults.push((at(1_000_000), Fault::Crash { peer: 0, outputs: 0, down: Some(Span::seconds(10)) }));
     let mut world = world(setup);
-    world.keep_serving(0);
     until(&mut world, 2_000_000, |_| false);
     let endings: Vec<_> = world.peers().iter().map(|peer| peer.ending()).collect();
     assert_eq!(endings, [None, Some(Ending::Complete), None]);

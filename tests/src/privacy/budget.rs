@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Site, assert_refused, await_phrase, patients};
 
 /// k/32 + sqrt(2 k ln 1e5)/4 is 2.839 for 5 updates and 3.126 for 6.
-const FIVE_UPDATES: &str = "--privacy-budget 3 --privacy-noise 4";
+const FIVE_UPDATES: &str = "--privacy-budget 3 --privacy-unit site --privacy-noise 4";
 
 #[test]
 fn a_budget_waits_for_a_second_site_and_is_spent_once() {
@@ -66,7 +66,11 @@ fn a_budget_waits_for_a_second_site_and_is_spent_once() {
 fn a_join_whose_budget_is_refused_leaves_nothing_to_run() {
     let [ward, other] = [(); 2].map(|()| Site::new());
     let (_creator, invitation) = ward.create("--open --method sparse-loco --min-sites 2");
-    assert_refused(other.run(&format!("join {invitation} --data TABLE {FIVE_UPDATES}")), 2, "error feedback");
+    assert_refused(
+        other.run(&format!("join {invitation} --data TABLE --accept-open {FIVE_UPDATES}")),
+        2,
+        "error feedback",
+    );
     other.run("run").refused(1, &["no session"]);
 }
 

@@ -12,7 +12,8 @@ fn a_joiner_sees_the_terms_and_is_refused_where_they_fall_short() {
     assert_eq!((&terms["closed"], &terms["secure_aggregation"]), (&false.into(), &false.into()));
     assert_eq!(terms["rows_per_update"], 2);
     let shown = other.run(&format!("{join} --show-terms")).done();
-    assert_eq!(shown.matches("warning:").count(), 2, "{shown}");
+    assert_eq!(shown.matches("warning:").count(), 1, "{shown}");
+    assert_refused(other.run(&join), 1, "--accept-open");
     let wrong_creator = format!("--expect-creator {}", other.key());
     for flag in ["--require-closed", "--require-secure-aggregation", "--require-rows 3", &wrong_creator] {
         let name = flag.split(' ').next().unwrap();

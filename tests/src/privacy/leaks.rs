@@ -63,7 +63,7 @@ fn no_kind_of_session_on_tables_stores_a_planted_value_at_another_site() {
         ("--method fedcompass", ""),
         ("--secure-aggregation", ""),
         ("", BUDGET),
-        ("", "--privacy-budget 8"),
+        ("", "--privacy-budget 8 --privacy-unit site"),
     ] {
         let [creator, joiner] = [0, 200].map(|first| Site::with(&planted(first, NUMBER)));
         let other = Site::with(&planted(400, 0.0).replace(WORD, "flu"));
@@ -71,6 +71,31 @@ fn no_kind_of_session_on_tables_stores_a_planted_value_at_another_site() {
         creator.train_with(&[&joiner, &other], &settings, &format!("--keep-history {flags}"));
         assert_clean(&other.dir);
     }
+}
+
+#[test]
+fn a_follower_gets_no_unused_column_of_a_shared_table() {
+    let row = |(at, row): (usize, &str)| match at {
+        0 => format!("surname,hiv,{row}\n"),
+        _ => format!("{WORD}{at},{NUMBER}.{at},{WORD}{row}\n"),
+    };
+    let ward = Site::with(&labs(0..200, 2, false).lines().enumerate().map(row).collect::<String>());
+    let mut creator = ward.start("new ward --data TABLE --ignore hiv --model linear --stop-at 1000M");
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let follower = Site::new();
+    let mut following = follower.start(&format!("join {invitation} --follow"));
+    following.event("block");
+    follower.stop(following);
+    assert_clean(&follower.dir);
+
+    // Its node has stopped before the end.
+    let export = format!("export ward --out {}", follower.file("model"));
+    follower.run(&export).refused(1, &["driftless run", "--height"]);
+    follower.run(&format!("{export} --height {}", follower.last_line("status ward")["height"])).done();
+    assert!(std::fs::read_to_string(follower.file("model/README.md")).unwrap().contains("had not finished"));
+
+    // Whoever has the whole table can still join with it.
+    Site::new().start(&format!("join {invitation} --data {}", ward.table.display())).event("joined");
 }
 
 #[test]

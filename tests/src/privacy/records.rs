@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{Site, accuracy, assert_refused, labs};
 
-const BUDGET: &str = "--privacy-budget 8 --privacy-unit record";
+const BUDGET: &str = "--privacy-budget 8";
 
 #[test]
 fn two_sites_learn_within_their_budgets_and_are_told_of_each_others_noise() {
@@ -35,7 +35,7 @@ fn two_sites_learn_within_their_budgets_and_are_told_of_each_others_noise() {
 
 #[test]
 fn a_budget_adds_noise_to_the_schema_and_site_level_noise_is_warned_of() {
-    let ward = Site::with(&labs(0..100, 4, false));
+    let ward = Site::with(&labs(0..400, 1, false));
     let manifest = || {
         let printed = ward.run("new ward --data TABLE --private --privacy-budget 8 --print-manifest").done();
         assert!(!printed.contains("P1") && !printed.contains("patient"), "{printed}");
@@ -48,7 +48,7 @@ fn a_budget_adds_noise_to_the_schema_and_site_level_noise_is_warned_of() {
     assert_refused(said, 1, "--schema");
     assert_refused(ward.run(&format!("new ward --data TABLE {BUDGET}")), 2, "needs a session with --private");
 
-    let (mut creator, _) = ward.create("--privacy-budget 8");
+    let (mut creator, _) = ward.create("--privacy-budget 8 --privacy-unit site");
     let said = creator.interrupt();
     assert!(
         said.contains("33 updates come to an epsilon of 18.")

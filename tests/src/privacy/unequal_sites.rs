@@ -30,7 +30,8 @@ fn a_site_that_stops_early_is_named_at_the_end_by_status_and_in_the_model_card()
     let (mut creator, invitation) = north.create("--min-sites 2 --tokens 6000 --period 12");
     let named = format!("site {} was counted in 2 of", &south.key()[..8]);
     // This budget lasts for two updates.
-    let _joiner = south.start(&format!("join {invitation} --data TABLE --privacy-budget 2"));
+    let _joiner =
+        south.start(&format!("join {invitation} --data TABLE --privacy-budget 2 --privacy-unit site"));
     await_phrase(&mut creator, &named);
     assert!(north.run("status ward").done().contains(&named));
     north.run(&format!("export ward --out {}", north.file("model"))).done();

@@ -98,11 +98,11 @@ fn random_labels_validate_near_chance_when_subjects_are_grouped() {
         "--model mlp:512 --learning-rate 0.03 --batch 256 --period 100 --codec f32 --epochs 600 --seed 1";
     let validated = |name: &str, group: &str| {
         let trained = ward.run(&format!("new {name} --data TABLE {flags} {group}"));
-        assert_eq!(trained.stderr.contains("--group"), group.is_empty(), "{trained:?}");
+        assert_eq!(trained.code, Some(0), "{trained:?}");
         accuracy(&ward.last_line(&format!("eval {name}")))
     };
     // 50 subjects with random labels: 0.5, with a standard deviation of 0.071.
-    let (leaky, grouped) = (validated("rows", ""), validated("subjects", "--group patient"));
+    let (leaky, grouped) = (validated("rows", "--group none"), validated("subjects", ""));
     assert!(leaky > 0.8 && grouped < 0.76, "{leaky} {grouped}");
 }
 

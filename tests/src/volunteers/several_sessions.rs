@@ -62,7 +62,7 @@ fn neither_a_second_session_nor_removal_renews_a_privacy_budget() {
     let mut first = creator.starts(&format!("new ward --private --method fedavg {options}"));
     let invitation = first.event("founded")["invitation"].take();
     let join = format!("join {} --data text.txt", invitation.as_str().unwrap());
-    let mut second = site.starts(&format!("{join} --privacy-budget 8"));
+    let mut second = site.starts(&format!("{join} --privacy-budget 8 --privacy-unit site"));
     second.event("announced");
     second.event("block");
     site.runs("new heir --from ward --data text.txt").refused(1, &["privacy budget", "driftless stop"]);

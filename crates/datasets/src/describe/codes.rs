@@ -61,6 +61,14 @@ impl Codes {
         self.values.len()
     }
 
+    pub(super) fn has_duplicates(&self) -> bool {
+        self.values.values().any(|code| code.rows > 1)
+    }
+
+    pub(super) fn are_numbers(&self) -> bool {
+        self.values.keys().all(|key| crate::number::plain(key).is_some())
+    }
+
     /// Whether values have several rows each, as the subjects of repeated measurements do.
     pub(super) fn repeat(&self) -> bool {
         10 * self.values.values().map(|code| code.rows).sum::<u64>() >= 12 * self.distinct().max(1) as u64

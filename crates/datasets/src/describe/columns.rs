@@ -19,7 +19,7 @@ pub(crate) const LISTED: usize = 256;
 /// The most different numbers of a column that also holds words, such as 0, 1, 2 and 3+.
 const GRADES: usize = 16;
 /// A column that is named like an identifier and has at most this many values is a category, such as a ward.
-const KINDS: usize = 20;
+pub(super) const KINDS: usize = 20;
 
 /// What becomes of a column.
 pub(super) struct Verdict {
@@ -69,11 +69,6 @@ impl Table<'_> {
         Ok(surveys.into_iter().map(verdict).collect())
     }
 
-    /// A model that is given with all its sizes expects every column of numbers as an input.
-    fn keeps_all_numbers(&self) -> bool {
-        self.options.outputs.is_some() && !self.options.is_summary
-    }
-
     fn numbers(&self, at: usize) -> Verdict {
         Verdict::keep(Kind::Number(self.scale_by(self.options.scaling, &self.moments[at])))
     }
@@ -95,7 +90,7 @@ impl Table<'_> {
             {
                 Verdict::leave_out("it is a row counter")
             }
-            true if self.keeps_all_numbers() => self.numbers(at),
+            true if self.options.keeps_all_numbers() => self.numbers(at),
             true if names::is_code(name) => return Ok(Survey::Categories),
             true => {
                 let is_varied = column.few.as_ref().is_none_or(|few| 10 * few.len() as u64 >= 9 * numbers);
@@ -181,7 +176,7 @@ impl Table<'_> {
 
     fn suggest_group(&self, at: usize, codes: &Codes) -> Option<String> {
         let (name, distinct, rows) = (&self.sheet.names()[at], codes.distinct(), codes.rows);
-        (self.roles.group.is_none() && distinct >= 5 && codes.repeat() && 10 * rows >= 9 * self.rows).then(|| {
+        (self.roles.group.is_none() && self.options.group.is_none() && distinct >= 5 && codes.repeat() && 10 * rows >= 9 * self.rows).then(|| {
             format!(
                 "warning: {name} has {distinct} values in {rows} rows. If rows with the same value belong to one subject, name it \
                  with --group, or validation will look better than the model is on new subjects"
@@ -191,7 +186,7 @@ impl Table<'_> {
 
     fn categories(&self, at: usize, codes: &Codes) -> Verdict {
         let is_named = self.roles.categorical.contains(&at);
-        let may_be_left_out = !is_named && (self.options.private || !self.keeps_all_numbers());
+        let may_be_left_out = !is_named && (self.options.private || !self.options.keeps_all_numbers());
         if let Some(verdict) = self.identifier(at, codes, "--categorical").filter(|_| may_be_left_out) {
             return verdict;
         }

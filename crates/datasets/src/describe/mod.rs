@@ -5,6 +5,7 @@ mod columns;
 mod label;
 mod names;
 mod rare;
+mod subjects;
 
 use std::path::PathBuf;
 
@@ -52,7 +53,7 @@ pub struct SchemaOptions {
     pub categorical: Vec<String>,
     /// Columns of numbers, even if they look like identifiers or codes.
     pub numeric: Vec<String>,
-    /// The column whose rows stay together in the split.
+    /// The column whose rows stay together in the split. By default it is found by its name, and `none` declines that.
     pub group: Option<String>,
     /// The only class to list. All others become one.
     pub one_vs_rest: Option<String>,
@@ -62,6 +63,16 @@ pub struct SchemaOptions {
     pub fills_question_marks: bool,
     /// Whether this is one of several sites, so that what is constant here is described too. The result is then no valid schema.
     pub is_summary: bool,
+}
+
+impl SchemaOptions {
+    /// The value of `group` that declines one.
+    pub const NO_GROUP: &str = "none";
+
+    /// A model that is given with all its sizes expects every column of numbers as an input.
+    fn keeps_all_numbers(&self) -> bool {
+        self.outputs.is_some() && !self.is_summary
+    }
 }
 
 /// The result of schema inference.
@@ -95,7 +106,12 @@ pub fn describe(
 ) -> Result<(Described, Vec<String>), TableError> {
     let sheets: Vec<Sheet> = paths.iter().map(|path| Sheet::open(path, reading)).collect::<Result<_, _>>()?;
     let first = sheets.first().ok_or(TableError::NoFiles)?;
-    let roles = Roles::find(first, options)?;
+    let mut roles = Roles::find(first, options)?;
+    // Groups came with the dialect of rules 6.
+    if options.group.is_none() && reading.dialect == Dialect::Rules6 {
+        roles.group = subjects::find(&sheets, &roles, options)?;
+        roles.ignored.retain(|at| roles.group != Some(*at));
+    }
     let (rows, columns) = survey(&sheets, &roles.unsurveyed())?;
     let fills = options.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
     let options = &SchemaOptions { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
@@ -188,7 +204,7 @@ impl Roles {
             ignored: all(&options.ignored, "--ignore")?,
             categorical: all(&options.categorical, "--categorical")?,
             numeric: all(&options.numeric, "--numeric")?,
-            group: one(&options.group, "--group")?,
+            group: one(&options.group.clone().filter(|name| name != SchemaOptions::NO_GROUP), "--group")?,
         };
         let flags = |at: usize| {
             let lists = [

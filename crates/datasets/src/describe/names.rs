@@ -45,15 +45,26 @@ fn words(name: &str) -> Vec<String> {
     spaced.split_whitespace().map(str::to_lowercase).collect()
 }
 
+/// Whether the name is one of these words, alone or as in `patient_id`.
+fn identifies<'a>(name: &str, mut kinds: impl Iterator<Item = &'a &'a str>) -> bool {
+    let joined = words(name).concat();
+    let is_key =
+        |rest: &str| ["", "no", "number", "code", "key"].contains(&rest) || IDENTIFIERS.contains(&rest);
+    kinds.any(|word| joined.strip_prefix(word).is_some_and(is_key))
+}
+
+/// Whether the name says that no two people share a value, as they may share a surname or an address.
+pub(super) fn is_subject(name: &str) -> bool {
+    identifies(name, PEOPLE.iter().chain(&["mrn", "ssn", "passport"]))
+        && !words(name).concat().ends_with("name")
+}
+
 /// Whether the name says that each value stands for one person.
 pub(super) fn is_personal(name: &str) -> bool {
     let words = words(name);
-    let joined = words.concat();
-    let identifies =
-        |rest: &str| ["", "no", "number", "code", "key"].contains(&rest) || IDENTIFIERS.contains(&rest);
-    let of_person =
-        PEOPLE.iter().chain(&PERSONAL).any(|word| joined.strip_prefix(word).is_some_and(identifies));
-    of_person || joined == "name" || words.last().is_some_and(|last| PERSONAL.contains(&last.as_str()))
+    identifies(name, PEOPLE.iter().chain(&PERSONAL))
+        || words.concat() == "name"
+        || words.last().is_some_and(|last| PERSONAL.contains(&last.as_str()))
 }
 
 /// Whether the name says that the values identify something, be it a person, a visit or a drug.

@@ -35,6 +35,15 @@ pub fn for_session(
     if others.is_empty() {
         return Ok((paths.to_vec(), Vec::new()));
     }
+    if let Some(schema) = manifest.data.schema() {
+        if listed.is_empty() {
+            return Ok((others, Vec::new()));
+        }
+        let shared =
+            crate::write_shared(paths, schema, &crate::Reading::of(manifest, manifest.data.sheet()), folder)
+                .map_err(failed)?;
+        return if is_listed(&shared) { Ok((vec![shared], Vec::new())) } else { Err(failed(OtherSamples)) };
+    }
     let [tokenizer, companions] = [manifest.tokenizer.as_ref(), manifest.origin.companions()]
         .map(|file| file.map(|file| blobs.join(file.root.to_string())));
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };

@@ -7,6 +7,7 @@ mod forms;
 mod garbage;
 mod oversized;
 mod schemas;
+mod shared;
 mod sites;
 mod splits;
 

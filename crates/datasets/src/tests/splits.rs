@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use driftless_protocol::agreed::manifest::Kind;
+
 use super::*;
 use crate::{Repeats, Split, split};
 
@@ -68,4 +70,30 @@ fn the_subjects_in_a_part_of_the_validation_rows_are_counted_exactly() {
         assert_eq!(profile.records_in_validation_rows([7; 32], count), seen.len() as u64);
     }
     assert!(seen.len() > 1);
+}
+
+#[test]
+fn a_repeating_column_of_people_becomes_the_group_or_the_user_is_asked() {
+    let group = |header: &str, subjects: [usize; 2], named: Option<&str>| {
+        let row = |at| format!("P{},Q{},{}", at % subjects[0], at % subjects[1], rest(at));
+        let options = SchemaOptions { group: named.map(Into::into), ..private() };
+        let inferred = infer(&lines(&format!("{header},age,label"), 400, row), &options);
+        inferred.map(|(described, _)| {
+            described.schema.columns.iter().position(|column| column.holds == Kind::Group)
+        })
+    };
+    for (name, subjects) in [("patient", 21), ("Patient ID", 100), ("MRN", 200), ("subject_no", 399)] {
+        let header = format!("{name},ward");
+        assert_eq!(group(&header, [subjects, 3], None).unwrap(), Some(0), "{name}");
+        assert_eq!(group(&header, [subjects, 3], Some("none")).unwrap(), None, "{name}");
+        assert_eq!(group(&header, [400, 3], None).unwrap(), None, "{name}");
+    }
+    assert_eq!(group("patient,mrn", [100, 100], None).unwrap(), Some(0));
+    assert_eq!(group("patient,mrn", [100, 50], Some("mrn")).unwrap(), Some(1));
+    for (header, subjects) in
+        [("patient,mrn", [100, 50]), ("visit_id,ward", [100, 3]), ("patient,ward", [10, 3])]
+    {
+        let asked = group(header, subjects, None).unwrap_err().to_string();
+        assert!(asked.contains("in 400 rows") && asked.contains("--group none"), "{asked}");
+    }
 }

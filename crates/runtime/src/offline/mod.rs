@@ -95,6 +95,21 @@ pub enum OfflineError {
 }
 
 impl Offline {
+    /// Whether the session has an end, which this state has not reached.
+    pub fn is_unfinished(&self) -> bool {
+        let control = &self.state.control;
+        self.charter.stop_at(control).is_some()
+            && !self.charter.is_complete(control)
+            && !control.has_converged()
+    }
+
+    /// Whether other peers may have trained on towards the end. No block is decided without a sole voter, and a running node catches up.
+    pub fn may_be_behind(&self) -> bool {
+        let me = self.folder.data_folder().and_then(|data| data.identity().ok()?);
+        let is_sole_voter = me.is_some_and(|me| self.state.control.seats == [me.key()]);
+        self.is_unfinished() && !is_sole_voter && !self.folder.is_in_use()
+    }
+
     /// Reads the newest state of a session's folder.
     pub fn load(folder: SessionFolder) -> Result<Offline, OfflineError> {
         let manifest = folder.manifest()?;

@@ -33,13 +33,12 @@ pub struct Terms {
 }
 
 /// What an epsilon protects.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Unit {
-    /// Each row, or each group of --group, with DP-SGD. Recommended for tables.
+    /// Each row, or each group of --group, with DP-SGD. It needs a table.
     Record,
     /// The whole site, with noise on each update. A useful model needs hundreds of sites.
-    #[default]
     Site,
 }
 
@@ -95,10 +94,10 @@ impl Budget {
     /// The flags of `new` and `join` that ask for this epsilon, unit and delta.
     pub fn flags(&self) -> String {
         let Terms { budget, delta, .. } = self.terms;
-        let unit = if self.unit == Unit::Record { " --privacy-unit record" } else { "" };
+        let unit = if self.unit == Unit::Record { "record" } else { "site" };
         let delta =
             if delta == DEFAULT_DELTA { String::new() } else { format!(" --privacy-delta {delta:e}") };
-        format!("--privacy-budget {budget}{unit}{delta}")
+        format!("--privacy-budget {budget} --privacy-unit {unit}{delta}")
     }
 
     /// What all statistics have cost, as rho.
@@ -116,10 +115,11 @@ impl Budget {
         }
         self.terms.check()?;
         Err(PrivacyError::Unit(match manifest {
-            _ if manifest.data.schema().is_none() => "is for tables, and this session trains on other data",
-            _ if !manifest.data.is_private() => "needs a session with --private; this one shares its table",
+            _ if manifest.data.schema().is_none() => {
+                "is the default, but only for tables. To protect this site as a whole instead, give --privacy-unit site, with which a useful model needs hundreds of sites"
+            }
             _ if !manifest.features().record_privacy => {
-                "needs rules 6, and this session was created by an earlier release"
+                "is the default, but this session reads its table as under rules 5. Create a new one, or give --privacy-unit site"
             }
             _ if manifest.method.is_lockstep() => "does not work with spsa and fzoo",
             _ => return Ok(()),

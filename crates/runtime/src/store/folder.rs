@@ -224,6 +224,18 @@ impl SessionFolder {
         is_hex.then_some(name)
     }
 
+    /// The data folder that it lies in. A copy may lie elsewhere.
+    pub(crate) fn data_folder(&self) -> Option<Folder> {
+        let path = self.path.parent().filter(|sessions| sessions.ends_with("sessions"))?.parent()?;
+        Some(Folder { path: path.into() })
+    }
+
+    /// Whether a node works on its data folder.
+    pub(crate) fn is_in_use(&self) -> bool {
+        let lock = self.data_folder().and_then(|data| plain::open(&data.path.join("lock")).ok());
+        lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+    }
+
     /// The folder of another session of the same data folder, whether it is there or not.
     pub fn beside(&self, session: Hash) -> SessionFolder {
         SessionFolder { path: self.path.with_file_name(prefix_of(session)) }

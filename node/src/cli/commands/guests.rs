@@ -208,10 +208,15 @@ fn report(object: &Map<String, Value>, is_key: bool, output: Output) {
             "note: this peer knows no current member, follower or invitation with the key {key}"
         ));
     }
-    let open = object.get("open_invitations").and_then(Value::as_array).into_iter().flatten();
-    for ticket in open.filter_map(Value::as_str) {
+    let tickets = |name: &str| {
+        object.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+    };
+    for ticket in tickets("closed_invitations") {
+        output.note(&format!("note: invitation {} is revoked too, and its other members stay. `driftless invite {session}` prints a new one", id(ticket)));
+    }
+    for ticket in tickets("open_invitations") {
         output.note(&format!(
-            "warning: invitation {} still admits anyone who has it, including this peer with a new key. To prevent that, \
+            "warning: invitation {} still admits anyone who has it. If this peer may have it too, \
              run `driftless revoke {ticket} {session}`",
             id(ticket)
         ));

@@ -161,8 +161,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             (inspection.manifest(&invitation)?, Some(inspection))
         }
     };
+    options.privacy.check_private(manifest.manifest())?;
+    let parent = manifest.manifest().origin.parent().map(|parent| own.beside(parent.session));
+    let budget = options.privacy.budget([own.clone()].into_iter().chain(parent.clone()));
     if options.terms.show_terms {
-        return terms::show(&own, &manifest, &options.terms, options.privacy.budget(), output);
+        return terms::show(&own, &manifest, &options.terms, budget, output);
     }
     let recipe = manifest.manifest().recipe.as_ref().filter(|_| config.contribute && !options.script);
     if options.base.is_some() && !original::is_needed(manifest.manifest()) && recipe.is_none() {
@@ -201,12 +204,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             costs.check(host.folder(), folder_size(own.path()))?;
         }
         if costs.are_large() && !options.yes && prompt::is_possible(output) {
-            output.status(shown.insert(terms::text(
-                &own,
-                &manifest,
-                &options.terms,
-                options.privacy.budget(),
-            )?));
+            output.status(shown.insert(terms::text(&own, &manifest, &options.terms, budget)?));
             if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
                 return Err(CommandError::Failed(
                     "not joined. `driftless set` limits hours, bandwidth and traffic".into(),
@@ -222,10 +220,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             "--sheet, --missing, --rename and --map apply to a site's own table, given with --data".into(),
         ));
     }
-    let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
-    host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
+    host.check_inheritance(parent.as_ref().filter(|_| !own.exists()))?;
     let trains = typed.contribute != Some(false);
-    let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), trains, output)?;
+    let accepted = terms::accept(&own, &manifest, &options.terms, budget, trains, output)?;
     if trains {
         options.privacy.check_stated(host.folder(), manifest.manifest(), &[])?;
     }

@@ -14,7 +14,7 @@ use super::eval::{ROWS, load_built_in, predictor, reader_of};
 use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
-use crate::states::earlier::state_at;
+use crate::states::earlier::result_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::predictor::Predictor;
@@ -50,7 +50,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 
 fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline =
-        state_at(load_built_in(dir, Some(&options.session), output)?, options.earlier.choice(), output)?;
+        result_at(load_built_in(dir, Some(&options.session), output)?, options.earlier.choice(), output)?;
     let predictor = predictor(&offline, options.threads, output)?;
     let reader = reader_of(
         &offline,

@@ -67,7 +67,8 @@ pub(crate) struct SummarizeOptions {
     /// Columns that hold measurements, even if they look like identifiers or codes.
     #[arg(long, value_name = "NAME", num_args = 1..)]
     numeric: Vec<String>,
-    /// The column that names each row's subject, such as a patient. Its values stay on this machine.
+    /// The column that names each row's subject, such as a patient. Its values stay on this machine. Give none if each row is another
+    /// subject [default: a column such as patient_id, if its values repeat].
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
     #[command(flatten)]

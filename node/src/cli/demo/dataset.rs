@@ -52,6 +52,7 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
 fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
     let columns = SchemaOptions {
         gaps: Gaps::Filled,
+        group: Some(SchemaOptions::NO_GROUP.into()),
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
         ..SchemaOptions::default()

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use driftless_datasets::TableError;
-use driftless_datasets::preparation::{Reads, load_tokenizer, plain, sharding};
+use driftless_datasets::preparation::{Reads, for_session, load_tokenizer, plain, sharding};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::text::explain;
@@ -94,7 +94,7 @@ impl ManifestFile {
         budget: &mut Option<Budget>,
         creator: Creator<'_>,
     ) -> Result<Draft, CommandError> {
-        let (data, tokenizer) = (self.converted(&request.data, creator)?, self.tokenizer.as_deref());
+        let (mut data, tokenizer) = (self.converted(&request.data, creator)?, self.tokenizer.as_deref());
         // The name on the command line overrides the one in the file.
         let mut manifest =
             Manifest { name: request.name.clone(), ..self.parse(request, &data, seed, creator.signer)? };
@@ -120,21 +120,22 @@ impl ManifestFile {
                 is_default: false,
                 options: self.table.clone(),
             };
-            manifest = match table.complete(&manifest, request, private, budget, creator.output) {
+            (manifest, data) = match table.complete(&manifest, request, private, budget, creator) {
                 // Too many columns for a schema in the manifest: fall back to the reader without a schema.
                 Err(CommandError::Table(TableError::TooWide { .. }))
                     if self.table == TableOptions::default() =>
                 {
-                    match private {
-                        true => manifest,
-                        false => Manifest {
-                            data: config::list_data(&data, None, &manifest.model, manifest.seed)?,
-                            ..manifest
-                        },
-                    }
+                    let listed = if private {
+                        manifest.data.clone()
+                    } else {
+                        config::list_data(&data, None, &manifest.model, manifest.seed)?
+                    };
+                    (Manifest { data: listed, ..manifest }, data)
                 }
                 done => done?,
             };
+        } else if manifest.data.schema().is_some() {
+            (data, _) = for_session(&manifest, creator.scratch, &data, &[], creator.scratch)?;
         }
         manifest.keep_steps();
         check_data(&manifest, &data, tokenizer)?;

@@ -64,7 +64,7 @@ impl Parent {
     ) -> Result<Created, CommandError> {
         let (Creator { signer, scratch, output, .. }, mut data) = (creator, request.data.clone());
         let mut has_other_data = false;
-        if self.manifest.model.is_of_texts() {
+        if self.manifest.model.is_of_texts() || self.manifest.data.schema().is_some() {
             // The files get the form in which the parent stores its own.
             match preparation::for_session(
                 &self.manifest,
@@ -73,7 +73,9 @@ impl Parent {
                 &self.text.columns,
                 scratch,
             ) {
-                Err(DataError::Other(error)) if error.is::<OtherSamples>() => has_other_data = true,
+                Err(DataError::Other(error)) if error.is::<OtherSamples>() => {
+                    has_other_data = self.manifest.model.is_of_texts()
+                }
                 prepared => {
                     let notes;
                     (data, notes) = prepared?;

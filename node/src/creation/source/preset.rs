@@ -42,7 +42,10 @@ impl FixedPreset {
             tables::open(&request.data, &schema, &Reading::default(), seed, Repeats::Together)?.samples();
         let rows = match request.sites.are_private {
             true => Rows::Sites(request.site_settings(samples)),
-            false => table::shared(&request.data, None, samples)?,
+            false => Rows::Shared {
+                files: crate::creation::config::list_files(&request.data)?,
+                samples_per_epoch: samples,
+            },
         };
         Ok(table::draft_with(config, schema, rows, seed)?)
     }

@@ -55,7 +55,7 @@ pub(super) fn instead(
         common += &format!(
             " --privacy-budget {budget} --privacy-noise {noise} --privacy-clip {clip} --privacy-delta {delta}"
         );
-        common += &flag("privacy-unit", (unit == Unit::Record).then_some("record"));
+        common += &flag("privacy-unit", (unit == Unit::Site).then_some("site"));
     }
     let name = request.map_or("NAME".into(), |request| quoted(&request.name));
     let lacking: String = [

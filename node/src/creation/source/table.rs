@@ -41,14 +41,15 @@ impl TableModel {
             self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
         *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
         let class_shares = balance(&mut reader.schema, shares, *budget, output);
+        let data = files(&mut reader, request, private, creator)?;
         let (samples, validated) =
-            reader.open(&request.data).map(|data| (data.samples(), data.validation_samples()))?;
+            reader.open(&data).map(|data| (data.samples(), data.validation_samples()))?;
         // A tenth of the rows is for validation.
         let per_site = self.options.rows_per_site().filter(|_| private).map(|rows| rows - rows / 10);
         let model = if self.is_default && private {
             let all_rows =
                 per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
-            default_model(&self.wanted, &mut reader, &request.data, (samples, all_rows), *budget, output)?
+            default_model(&self.wanted, &mut reader, &data, (samples, all_rows), *budget, output)?
         } else {
             self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?
         };
@@ -62,7 +63,7 @@ impl TableModel {
         }
         if request.overrides.gamma.is_none()
             && preset.method.sends_gradients()
-            && let Some(gamma) = step_size::of_rows(&preset, &reader.open(&request.data)?)
+            && let Some(gamma) = step_size::of_rows(&preset, &reader.open(&data)?)
         {
             preset = with_step_size(preset, gamma, request, output)?;
         }
@@ -70,7 +71,7 @@ impl TableModel {
         let stop_at =
             request.stop_at.or(epochs).or(protects_records.then_some(preset.training.budget_tokens));
         let has_end = stop_at.or(request.overrides.budget_tokens).is_some();
-        let rows = self.rows(request, private, samples, has_end)?;
+        let rows = rows(request, private, &data, samples, has_end)?;
         if protects_records && request.sites.minimum.is_none() {
             output.note(
                 "note: training begins when a second site has joined, and the session may end a minute later. To wait for all \
@@ -80,7 +81,7 @@ impl TableModel {
         let mut requested = request.requested();
         (requested.start, requested.overrides.method) =
             (Start::Scratch(preset.clone().into()), Some(table.method(&model)));
-        let config = SessionConfig { stop_at, ..request.config(preset, creator.signer.key())? };
+        let config = SessionConfig { stop_at, data, ..request.config(preset, creator.signer.key())? };
         let dataset_memory = reader.memory(samples + validated);
         let mut draft = draft_with(config, reader.schema, rows, seed)?;
         draft.dataset_memory = dataset_memory;
@@ -93,21 +94,21 @@ impl TableModel {
         Ok(draft)
     }
 
-    /// Infers the schema for a manifest file that has none.
+    /// Infers the schema for a manifest file that has none. Also returns the files of the session.
     pub(super) fn complete(
         &self,
         manifest: &Manifest,
         request: &Request,
         private: bool,
         budget: &mut Option<Budget>,
-        output: Output,
-    ) -> Result<Manifest, CommandError> {
+        creator: Creator<'_>,
+    ) -> Result<(Manifest, Vec<PathBuf>), CommandError> {
         let purpose = Purpose { is_private: private, takes_bins: false };
-        let (reader, _) = self.read(&request.data, purpose, manifest.seed, budget, output)?;
+        let (mut reader, _) = self.read(&request.data, purpose, manifest.seed, budget, creator.output)?;
         self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?;
-        let rows = self.rows(request, private, reader.open(&request.data)?.samples(), true)?;
-        let data = Data::Table { schema: reader.schema, rows };
-        Ok(Manifest { data, ..manifest.clone() })
+        let files = files(&mut reader, request, private, creator)?;
+        let rows = rows(request, private, &files, reader.open(&files)?.samples(), true)?;
+        Ok((Manifest { data: Data::Table { schema: reader.schema, rows }, ..manifest.clone() }, files))
     }
 
     /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes.
@@ -133,24 +134,38 @@ impl TableModel {
         let shares = profile.class_shares();
         Ok((reader, shares))
     }
+}
 
-    /// Whether each site has its own rows, or all share these files.
-    fn rows(
-        &self,
-        request: &Request,
-        private: bool,
-        samples: u64,
-        has_end: bool,
-    ) -> Result<Rows, TermsError> {
-        if !private {
-            return shared(&request.data, self.options.files.sheet.as_deref(), samples);
-        }
-        let mut sites = request.site_settings(samples);
-        if !has_end {
-            sites.start_with = request.sites.minimum.unwrap_or(2);
-        }
-        Ok(Rows::Sites(sites))
+/// The files that the session trains on. For a shared table, that is a copy with only what is used, which the `reader` then reads.
+fn files(
+    reader: &mut TableReader,
+    request: &Request,
+    private: bool,
+    creator: Creator<'_>,
+) -> Result<Vec<PathBuf>, CommandError> {
+    if private {
+        return Ok(request.data.clone());
     }
+    let reading = std::mem::take(&mut reader.reading);
+    Ok(vec![driftless_datasets::write_shared(&request.data, &reader.schema, &reading, creator.scratch)?])
+}
+
+/// Whether each site has its own rows, or all share these `files`.
+fn rows(
+    request: &Request,
+    private: bool,
+    files: &[PathBuf],
+    samples: u64,
+    has_end: bool,
+) -> Result<Rows, TermsError> {
+    if !private {
+        return Ok(Rows::Shared { files: list_files(files)?, samples_per_epoch: samples });
+    }
+    let mut sites = request.site_settings(samples);
+    if !has_end {
+        sites.start_with = request.sites.minimum.unwrap_or(2);
+    }
+    Ok(Rows::Sites(sites))
 }
 
 /// Turns a schema's request for balanced classes into the frequencies that move the decision, so that probabilities stay true.
@@ -181,19 +196,6 @@ pub(super) fn draft_with(
     let mut draft = config.draft(Data::Table { schema, rows }, SessionFiles::default(), seed)?;
     draft.manifest.clip = tables::update_clip(&draft.manifest);
     Ok(draft)
-}
-
-/// The manifest's entry for files that all peers share.
-pub(super) fn shared(
-    paths: &[PathBuf],
-    sheet: Option<&str>,
-    samples_per_epoch: u64,
-) -> Result<Rows, TermsError> {
-    let files = list_files(paths)?;
-    Ok(match sheet {
-        Some(name) => Rows::Sheet { name: name.into(), files, samples_per_epoch },
-        None => Rows::Shared { files, samples_per_epoch },
-    })
 }
 
 /// The part of a request that a table's defaults depend on.

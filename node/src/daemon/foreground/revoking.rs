@@ -15,7 +15,7 @@ use crate::terminal::report::short;
 const WAIT: Duration = Duration::from_secs(10);
 
 impl Foreground {
-    /// Checks and stores a revocation. The future submits it and resolves to the answer.
+    /// Checks and stores a revocation, which closes the invitation that a peer used too. The future submits it and resolves to the answer.
     pub(super) fn revoke(
         &self,
         session: Hash,
@@ -32,13 +32,21 @@ impl Foreground {
             return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
         }
         let admissions = control.admissions().ok_or("the session is not closed")?;
-        let (known, ways_back) = (admissions.knows(key), admissions.ways_back(key));
+        let (known, used) = (admissions.knows(key), admissions.used_by(key));
+        let ways_back = &admissions.ways_back(key) - &used;
         admissions.revoke(key, is_own).map_err(|error| error.to_string())?;
+        used.iter()
+            .try_for_each(|ticket| admissions.revoke(*ticket, false))
+            .map_err(|error| error.to_string())?;
+        let keys: Vec<PeerKey> = used.iter().copied().chain([key]).collect();
         let (before, me) = (self.standing(session), self.node.key());
         Ok(async move {
+            let in_effect = || keys.iter().all(|key| admissions.is_revoked(*key));
             let in_a_block = async {
-                control.revoke(key).await;
-                while !admissions.is_revoked(key) && status.changed().await.is_ok() {}
+                for key in &keys {
+                    control.revoke(*key).await;
+                }
+                while !in_effect() && status.changed().await.is_ok() {}
             };
             let _ = tokio::time::timeout(WAIT, in_a_block).await;
             let after = Standing::running(&control.roster(), me);
@@ -47,7 +55,8 @@ impl Foreground {
                 "command": Verb::Revoke,
                 "key": key,
                 "known": known,
-                "in_effect": admissions.is_revoked(key),
+                "in_effect": in_effect(),
+            "closed_invitations": used,
                 "open_invitations": ways_back,
                 "warning": before.zip(after).and_then(|(before, after)| before.warning_at_revoke(key, &after)),
             })

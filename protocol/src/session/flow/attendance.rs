@@ -8,11 +8,6 @@ use crate::session::Session;
 use crate::session::message::Message;
 
 impl Session {
-    /// Keeps the session running after its last block, for peers that were offline then, until a command ends it.
-    pub fn keep_serving(&mut self) {
-        self.participation.keeps_serving = true;
-    }
-
     /// After the last block: the members and connected peers that are not known to have it.
     pub fn peers_without_result(&self) -> Vec<PeerKey> {
         self.participation.without_result(&self.cx).into_iter().collect()

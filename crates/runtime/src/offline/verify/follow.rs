@@ -1,7 +1,6 @@
 //! Verifies the chain block by block: hash links, certificates and the control page after each block.
 
 use std::collections::BTreeMap;
-use std::fs::TryLockError;
 use std::path::Path;
 
 use driftless_protocol::Hash;
@@ -13,7 +12,7 @@ use driftless_protocol::agreed::transition::{self, Plan};
 use super::{Problem, list};
 use crate::offline::OfflineError;
 use crate::store::{
-    ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, plain, read_committees,
+    ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, read_committees,
     read_listing, read_record, snapshot_heights, snapshot_path,
 };
 
@@ -52,7 +51,7 @@ pub fn follow(
     let control = Some(charter.genesis_control());
     let committees = committees(folder, charter, problems);
     let mut walk = Walk { charter, committees, control, head: charter.session };
-    let running = is_running(folder);
+    let running = folder.is_in_use();
     let mut reader = match ChainReader::open(folder, charter.session) {
         Ok(reader) => reader,
         Err(error) => {
@@ -162,11 +161,4 @@ pub(super) fn committees(
         list(problems, Problem::from_store(error, folder));
         Committees::initial(charter)
     })
-}
-
-/// Whether a node works on the data folder that this session lies in.
-fn is_running(folder: &SessionFolder) -> bool {
-    let data = folder.path().parent().and_then(Path::parent);
-    let lock = data.and_then(|data| plain::open(&data.join("lock")).ok());
-    lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }

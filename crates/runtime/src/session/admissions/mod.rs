@@ -287,6 +287,15 @@ impl Admissions {
             .collect()
     }
 
+    /// The [ways back](Self::ways_back) that end with this peer's removal: the invitation that it used, or all if that is not known.
+    pub fn used_by(&self, key: PeerKey) -> BTreeSet<PeerKey> {
+        let presented = self.lock().admitted.get(&key).map(|presented| presented.ticket);
+        self.ways_back(key)
+            .into_iter()
+            .filter(|ticket| presented.is_none_or(|used| used == *ticket))
+            .collect()
+    }
+
     /// Submits stored revocations and expired invitations until blocks have them. Never returns.
     pub(crate) async fn submit_revocations(&self, commands: mpsc::WeakSender<Input>) {
         let mut tick = tokio::time::interval(RESUBMIT);

@@ -95,6 +95,7 @@ impl SessionSeed {
             keep_history: options.keep_history,
             checkpoint_every: options.checkpoint_every,
             writes_per_day: options.writes_per_day,
+            keeps_serving: self.keeps_serving,
         };
         let now = driftless_protocol::basics::time::Time(0);
         let (genesis, charter) = (self.genesis, self.charter.clone());
@@ -109,9 +110,6 @@ impl SessionSeed {
         );
         session.seed_round_keys(self.entropy);
         session.limit_downloads(download_limit);
-        if self.keeps_serving {
-            session.keep_serving();
-        }
         if self.paused {
             session.handle_input(now, Input::Command(Command::Pause));
         }

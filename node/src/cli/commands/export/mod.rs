@@ -23,7 +23,7 @@ use crate::creation::original;
 use crate::error::CommandError;
 use crate::inference::generation::TextSettings;
 use crate::inference::no_text;
-use crate::states::earlier::state_at;
+use crate::states::earlier::result_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::{map_base, shape_of, trained_shape_of};
@@ -75,7 +75,7 @@ pub(crate) enum NumberType {
 /// Writes the folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline =
-        state_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
+        result_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
     if options.base.is_some() && (options.adapters.is_some() || model_card::base_bits(&offline).is_none()) {
         return Err(CommandError::Usage(
             "--base applies only to the merged model of a built-in session with --base-bits; leave it out"

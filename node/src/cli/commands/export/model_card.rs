@@ -53,8 +53,10 @@ pub(super) fn opening(offline: &Offline, options: &Options, facts: &str) -> Resu
             parent.session
         )
     });
+    let unfinished =
+        if offline.is_unfinished() { " **Training had not finished at this height.**" } else { "" };
     Ok(format!(
-        "# {}\n\nTrained with Driftless {origin}: state `{}` at height {} of session `{}`.{parent}\n{}\n| | |\n|---|---|\n{facts}{sizes}{}",
+        "# {}\n\nTrained with Driftless {origin}: state `{}` at height {} of session `{}`.{unfinished}{parent}\n{}\n| | |\n|---|---|\n{facts}{sizes}{}",
         plain(&manifest.name),
         offline.state.digest(),
         control.height,

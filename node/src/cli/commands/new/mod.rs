@@ -144,6 +144,7 @@ fn create(
         (created, ..) => created?,
     };
     let manifest = created.session.manifest.manifest();
+    options.privacy.check_private(manifest)?;
     disclosure::check(request, manifest, output)?;
     created.outlook.details.extend(forecast::check_share(manifest, request, created.around, output));
     check_stability(options, manifest, output)?;

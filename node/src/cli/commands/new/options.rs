@@ -58,7 +58,7 @@ pub(crate) struct Options {
     /// Language models: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m. Tabular models: linear, mlp,
     /// or mlp:16 (hidden units); or with all layer sizes, such as mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny
     /// for text, mlp for tables, or the model of --from. A small private table gets linear unless mlp is clearly better on
-    /// it, and so does --privacy-unit record].
+    /// it, and so does a privacy budget for records].
     #[arg(long)]
     pub model: Option<String>,
     /// Fine-tune a pretrained model, or continue a session.
@@ -96,7 +96,7 @@ pub(crate) struct Options {
     /// step. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
     /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. With tables, --private,
-    /// --privacy-budget, a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
+    /// a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
     /// method when --from names a session].
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
     pub method: Option<NamedMethod>,
@@ -310,9 +310,12 @@ impl Options {
             stop_at: self.stop_at,
             epochs: self.epochs,
             is_forever: self.forever,
-            privacy: self.privacy.budget(),
+            privacy: None,
             peers,
         };
+        let parent =
+            if let Source::Parent(parent) = &request.source { Some(parent.folder.clone()) } else { None };
+        request.privacy = self.privacy.budget(parent);
         if let Some(method) = method {
             request.overrides = method.overrides(request.overrides)?;
         }

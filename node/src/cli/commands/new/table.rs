@@ -45,7 +45,8 @@ pub(crate) struct TableFlags {
     #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
     pub numeric: Vec<String>,
     /// The column that names each row's subject, such as a patient. All rows of a subject are used either for training or
-    /// for validation. Its values stay on this machine.
+    /// for validation, and count as one record. Its values stay on this machine. Give none if each row is another subject [default: a
+    /// column such as patient_id, if its values repeat].
     #[arg(help_heading = "Tables", long, value_name = "NAME", conflicts_with = "schema")]
     pub group: Option<String>,
     /// Learn to tell this class of the label from all others.
@@ -164,6 +165,9 @@ impl TableFlags {
             "--ignore" => all_are(&self.ignore, |kind| *kind == Kind::Ignored),
             "--categorical" => all_are(&self.categorical, |kind| matches!(kind, Kind::Category(_))),
             "--numeric" => all_are(&self.numeric, |kind| matches!(kind, Kind::Number(_) | Kind::Binned(_))),
+            "--group" if self.group.as_deref() == Some(SchemaOptions::NO_GROUP) => {
+                schema.group_column().is_none()
+            }
             "--group" => all_are(self.group.as_slice(), |kind| *kind == Kind::Group),
             "--sheet" => is_same_name(self.sheet.as_ref()?, data.sheet()?),
             "--equal-weights" => data.site_settings()?.weight == Weight::Equal,

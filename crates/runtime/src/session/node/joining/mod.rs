@@ -317,7 +317,7 @@ impl Node {
         data: Vec<PathBuf>,
         reading: Reading<'_>,
     ) -> Result<Vec<PathBuf>, NodeError> {
-        if !manifest.model.is_of_texts() || data.is_empty() {
+        if !manifest.model.is_of_texts() && manifest.data.schema().is_none() || data.is_empty() {
             return Ok(data);
         }
         let folder = self.inner.folder.session(manifest.id());
