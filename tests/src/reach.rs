@@ -21,9 +21,10 @@ fn a_session_that_anyone_can_read_gets_a_port_only_on_request() {
     // The control plane has TCP and UDP, and each session a data port.
     await_ports(3);
 
-    creator
-        .asks("new old --data text.txt --model gpt:1-2-16-16 --open --least-step 200000 --threads 1")
-        .done();
+    let printed = creator.asks("new old --data text.txt --model gpt:1-2-16-16 --print-manifest").object();
+    let settings = printed["manifest"].as_str().unwrap().split("[extensions").next().unwrap();
+    creator.keeps("public.toml", &format!("{settings}[extensions.invited_readers]\nvalue = false"));
+    creator.asks("new old --data text.txt --manifest public.toml --least-step 200000 --threads 1").done();
     assert_eq!(home.requested_ports().unwrap(), 0);
     let advice = creator.asks("invite old").stderr;
     assert!(advice.contains("anyone could then read old"), "{advice}");

@@ -266,7 +266,7 @@ fn no_part_of_a_session_is_given_the_whole() {
 /// The modules of the runtime and of the node, each from the bottom up.
 const LAYERS: [(&str, &[&str]); 2] = [
     ("crates/runtime", &["text.rs", "store", "privacy", "engine", "session", "offline"]),
-    ("node", &["error.rs", "terminal", "pytorch", "inference", "states", "creation", "daemon", "cli", "api"]),
+    ("node", &["error.rs", "terminal", "pytorch", "inference", "states", "creation", "daemon", "cli"]),
 ];
 
 #[test]

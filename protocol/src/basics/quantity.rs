@@ -55,8 +55,9 @@ pub(super) fn speed(text: &str) -> Option<u64> {
 
 /// A time: `500ms`, `1.5s`, `10 min`, `2h`, `1h30m`, `7days`.
 pub(crate) fn span(text: &str) -> Result<Span, String> {
+    let zero = if text.starts_with('.') { "0" } else { "" };
     // In upper case, `M` would mean months.
-    let time = humantime::parse_duration(&text.to_lowercase()).ok();
+    let time = humantime::parse_duration(&format!("{zero}{text}").to_lowercase()).ok();
     time.and_then(|time| time.as_micros().try_into().ok())
         .map(Span)
         .ok_or_else(|| format!("expected a duration such as \"60s\", \"500ms\" or \"10min\", found {text:?}"))

@@ -149,5 +149,5 @@ fn a_table_session_of_an_earlier_release_keeps_its_validation_rows() {
     let successor = site
         .run(&format!("new next --from {} --stop-at 9000 --open --print-manifest", copy.display()))
         .done();
-    assert!(successor.contains("rules = 5"), "{successor}");
+    assert!(successor.contains("[extensions.old_table_reading]"), "{successor}");
 }

@@ -212,9 +212,12 @@ fn panel(sessions: &[Phrases], columns: usize) -> String {
     rows.map(fitted).collect::<Vec<_>>().join("\n")
 }
 
-/// A count such as `1.5M`.
+/// A count with three digits, such as `1.54M`.
 pub(crate) fn count(number: u64) -> String {
-    bytes(number).replace(' ', "").trim_end_matches('B').into()
+    let power = (number.saturating_add(number / 1999).max(1).ilog10() / 3).min(4);
+    let value = number as f64 / 1000f64.powi(power as i32);
+    let decimals = if power == 0 { 0 } else { usize::from(value < 99.95) + usize::from(value < 9.995) };
+    format!("{value:.decimals$}{}", ["", "k", "M", "G", "T"][power as usize])
 }
 
 #[cfg(test)]
@@ -233,7 +236,7 @@ mod tests {
         let panel = panel(&[phrases], COLUMNS);
         let rows: Vec<&str> = panel.lines().collect();
         assert!(rows.len() == 3 && rows.iter().all(|row| console::measure_text_width(row) < 80), "{panel}");
-        assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.5M tokens");
+        assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.54M tokens");
         assert!(!panel.contains('\u{1b}'));
     }
 }

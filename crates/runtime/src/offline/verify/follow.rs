@@ -12,8 +12,8 @@ use driftless_protocol::agreed::transition::{self, Plan};
 use super::{Problem, list};
 use crate::offline::OfflineError;
 use crate::store::{
-    ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, read_committees,
-    read_listing, read_record, snapshot_heights, snapshot_path,
+    ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, read_committees, read_listing,
+    read_record, snapshot_heights, snapshot_path,
 };
 
 /// A block with what it did.
