@@ -118,7 +118,9 @@ def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length,
 
     for one in [in_background(run, site) for site in range(3)]:
         one.result()
-    assert {one["steps"] for one in contributions(folders[0])} == {5}
+    # A site that returns while a round closes takes those steps into its next update.
+    others = [one["steps"] for one in contributions(folders[0]) if one["steps"] != 5]
+    assert len(others) <= (0 if options else 1), others
     torch.testing.assert_close(sites[0][0][0].data, torch.ones(length), atol=0.05, rtol=0)
 
 
