@@ -79,7 +79,8 @@ fn a_repeating_column_of_people_becomes_the_group_or_the_user_is_asked() {
         let options = SchemaOptions { group: named.map(Into::into), ..private() };
         let inferred = infer(&lines(&format!("{header},age,label"), 400, row), &options);
         inferred.map(|(described, _)| {
-            described.schema.columns.iter().position(|column| column.holds == Kind::Group)
+            let group = described.schema.columns.iter().find(|column| column.holds == Kind::Group)?;
+            header.split(',').position(|name| name == group.name)
         })
     };
     for (name, subjects) in [("patient", 21), ("Patient ID", 100), ("MRN", 200), ("subject_no", 399)] {
