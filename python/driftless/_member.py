@@ -362,7 +362,7 @@ class Member:
             path = Path(folder, "model.safetensors")
 
             def export() -> tuple[str, dict[str, list[int]]]:
-                exported = self.node.run("export", f"--out={folder}", *self.node.export_flags)
+                exported = self.node.run("export", f"--out={folder}", "--as-stored", *self.node.export_flags)
                 if exported["missing"] and is_final:
                     raise DriftlessError("the latest blocks cannot be applied; run this script again to fetch them")
                 with safe_open(path, framework="pt") as file:

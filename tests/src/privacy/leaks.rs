@@ -91,7 +91,7 @@ fn a_follower_gets_no_unused_column_of_a_shared_table() {
     // Its node has stopped before the end.
     let export = format!("export ward --out {}", follower.file("model"));
     follower.run(&export).refused(1, &["driftless run", "--height"]);
-    follower.run(&format!("{export} --height {}", follower.last_line("status ward")["height"])).done();
+    follower.run(&format!("{export} --height {}", follower.last_line("verify ward")["height"])).done();
     assert!(std::fs::read_to_string(follower.file("model/README.md")).unwrap().contains("had not finished"));
 
     // Whoever has the whole table can still join with it.

@@ -23,7 +23,7 @@ use crate::creation::original;
 use crate::error::CommandError;
 use crate::inference::generation::TextSettings;
 use crate::inference::no_text;
-use crate::states::earlier::result_at;
+use crate::states::earlier::{result_at, state_at};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::{map_base, shape_of, trained_shape_of};
@@ -56,6 +56,9 @@ pub(crate) struct Options {
     /// Write a script's tensors as the session has them, which is what the package's trainer loads.
     #[arg(long, hide = true)]
     pub unmerged: bool,
+    /// Write the latest state even if the session has gone on, as the package does for a script that leaves early.
+    #[arg(long, hide = true)]
+    pub as_stored: bool,
     #[command(flatten)]
     pub earlier: EarlierFlags,
     /// List everybody who contributed in the model card, also past members, by their chosen name and their key.
@@ -74,8 +77,9 @@ pub(crate) enum NumberType {
 
 /// Writes the folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let choose = if options.as_stored { state_at } else { result_at };
     let offline =
-        result_at(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
+        choose(load(dir, options.state.session.as_deref(), output)?, options.earlier.choice(), output)?;
     if options.base.is_some() && (options.adapters.is_some() || model_card::base_bits(&offline).is_none()) {
         return Err(CommandError::Usage(
             "--base applies only to the merged model of a built-in session with --base-bits; leave it out"
