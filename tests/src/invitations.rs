@@ -200,6 +200,24 @@ fn in_a_default_session_a_revoked_or_used_invitation_and_a_banned_member_open_no
 }
 
 #[test]
+fn in_a_session_that_anyone_can_read_the_commands_say_so() {
+    let sites = Sites::new();
+    let printed =
+        sites.run("creator", &format!("new ward --data @rows.csv {ENDLESS} --print-manifest")).done();
+    let settings = printed.split("[extensions").next().unwrap();
+    std::fs::write(
+        sites.path("manifest.toml"),
+        format!("{settings}[extensions.invited_readers]\nvalue = false"),
+    )
+    .unwrap();
+    let _creator = sites.create_shared("--manifest @manifest.toml");
+    for command in ["invite --once", "invite --until 1h", "revoke @first"] {
+        let notes = sites.run("creator", command).stderr;
+        assert!(notes.contains("Anyone who connects can still get"), "{command}: {notes}");
+    }
+}
+
+#[test]
 fn the_creator_hands_the_vote_to_a_friend_and_takes_it_back() {
     let sites = Sites::new();
     let creator = sites.create_shared(ENDLESS);

@@ -155,16 +155,6 @@ fn two_voters_continue_on_a_text() {
     }
 }
 
-#[test]
-fn in_an_invited_session_of_an_earlier_release_the_commands_say_who_can_still_read() {
-    let release = Release::unpack("247f8582");
-    let _nodes = release.start(&["text/peer-0"], "run", |_| String::new());
-    for words in ["invite --once", "invite --until 1h"] {
-        let notes = Outcome::of(&mut release.command("text/peer-0", words)).stderr;
-        assert!(notes.contains("Anyone who was ever invited can still get"), "{words}: {notes}");
-    }
-}
-
 const MASKED: [&str; 3] = ["masked/peer-0", "masked/peer-1", "masked/peer-2"];
 
 #[test]
