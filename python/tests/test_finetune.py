@@ -134,7 +134,8 @@ def test_a_joiner_needs_the_samples_of_the_creator(date, folders, monkeypatch, c
     assert main([*words, "--name=t", "--data=chats.jsonl", f"--dir={folders[0]}"]) == 0
     assert [(code, "the joiner trains" in printed) for code, printed, _ in codes] == [(1, False), (0, True)]
     assert "Pass the same --data" in codes[0][2] and "--private" in codes[0][2] and "buffer" not in caplog.text
-    assert command(folders[1], "export", "--out", "exported")[-1]["whole"]
+    height = command(folders[1], "verify")[-1]["height"]
+    assert command(folders[1], "export", "--out", "exported", f"--height={height}")[-1]["whole"]
 
 
 def test_a_private_session_stores_no_fingerprint_of_its_data(folders, monkeypatch):

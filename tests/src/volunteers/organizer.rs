@@ -79,8 +79,9 @@ fn a_paused_creator_votes_for_its_first_member_and_hands_the_session_over() {
     node.until("a block that counts it", |line| line["closed"][0]["counted"] == 1);
 
     let member_key = key(&member);
-    creator.objects(&format!("revoke {member_key}"));
+    let removed = creator.objects(&format!("revoke {member_key}"));
     waits(&mut node, "was removed from the session");
+    creator.objects(&format!("change --unban {}", removed[0]["closed_invitations"][0].as_str().unwrap()));
     creator.objects(&format!("change --unban {}", &member_key[..8]));
     let back = number(&node.event("joined"), "height");
     first.until("a later block", |line| line["event"] == "block" && number(line, "height") > back);
