@@ -123,7 +123,8 @@ async def revoke(session: Session, node: Node, mishap: Mishap) -> None:
         answer = await session.order(owner, f"revoke {node.key}", "quorum")
     if answer:
         await asyncio.sleep(mishap.seconds)
-        await session.insist(f"--unban={node.key}")
+        for key in [*answer[-1]["closed_invitations"], node.key]:
+            await session.insist(f"--unban={key}")
 
 
 async def handover(session: Session, node: Node, mishap: Mishap) -> None:
