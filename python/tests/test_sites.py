@@ -27,7 +27,12 @@ def with_buffer():
 
 @pytest.mark.parametrize(
     ("session", "joiners"),
-    [({}, {}), ({"secure_aggregation": True}, {}), ({"method": "fedcompass"}, {}), ({}, {"privacy_budget": 8, "privacy_unit": "site"})],
+    [
+        ({}, {}),
+        ({"secure_aggregation": True}, {}),
+        ({"method": "fedcompass"}, {}),
+        ({}, {"privacy_budget": 8, "privacy_unit": "site"}),
+    ],
 )
 def test_a_buffer_stays_at_its_site(folders, session, joiners):
     sites = [with_buffer() for _ in folders]
