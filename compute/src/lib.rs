@@ -59,8 +59,8 @@ pub use data::sequences;
 pub use data::shards;
 pub use data::shuffled_index;
 pub use data::{
-    CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, Mismatch, Progress, Scaling,
-    Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
+    CHATS, Corpus, Data, DataError, Evaluation, Example, Expand, IdxError, LineError, Mismatch, Progress,
+    Rows, Scaling, Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
 };
 pub use ending::give_up;
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};

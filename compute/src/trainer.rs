@@ -138,7 +138,7 @@ impl Trainer {
     /// Fails for a language model, or if the loss or gradient is not finite.
     pub fn record_gradient(&mut self, record: usize, into: &mut [f32]) -> Result<f32, EngineError> {
         match &*self.data {
-            Data::Rows(table) => self.engine.gradient(table.record(record), into),
+            Data::Rows(table) => self.engine.gradient(table.rows(table.record(record)).batch(), into),
             Data::Texts(_) => Err(EngineError::Kind { model: self.engine.shape().name() }),
         }
     }

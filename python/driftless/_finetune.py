@@ -233,8 +233,8 @@ class Trainer:
             if measured := self.validation_loss():
                 print(f"validation loss {when}: {measured[0]:.4f}", flush=True)
             if self._steps.sees_later_tokens(self.data.training[0][:_PROBED].long() % _UNLEARNED):
-                reason = "this model sees the tokens that it should predict, so its loss and the result are meaningless"
-                logger.warning("warning: %s. %s", reason, OWN_SCRIPT)
+                reason = "this model sees the tokens that it should predict, so training it would be meaningless"
+                raise DriftlessError(f"{reason}. {OWN_SCRIPT}")
         except (AttributeError, NotImplementedError, TypeError, ValueError) as error:
             raise DriftlessError(f"this model cannot run on text alone ({error}). {OWN_SCRIPT}") from error
 

@@ -11,11 +11,38 @@ from typing import Any
 
 import torch
 
+from driftless._errors import DriftlessError
 from driftless._simulation import entropy
 
 _SAMPLERS = ("UniformWithReplacementSampler", "DistributedUniformWithReplacementSampler")
 # Where the state of a CPU generator has the Mersenne Twister's 624 words, each in 8 bytes.
 _WORDS = slice(24, 24 + 8 * 624)
+
+
+Limit = tuple[Any, float, float]
+"""A script's PrivacyEngine, and the epsilon and the delta that it may spend."""
+
+
+def accountant_of(limit: Limit | None) -> Any:
+    """A session's steps are not the script's to choose, so the noise alone does not bound what a site spends."""
+    if limit is None:
+        raise DriftlessError(
+            "a site with Opacus may take more steps than its noise was planned for. Pass "
+            "opacus_limit=(privacy_engine, epsilon, delta) to create or join, and it stops sending at that epsilon"
+        )
+    return limit[0].accountant
+
+
+def is_spent(limit: Limit | None) -> bool:
+    """Whether the steps that have been taken exceed the limit."""
+    if limit is None:
+        return False
+    engine, epsilon, delta = limit
+    if not engine.accountant.history:
+        raise DriftlessError(
+            "the PrivacyEngine of opacus_limit has counted no step; pass the one that made the optimizer"
+        )
+    return bool(engine.get_epsilon(delta) > epsilon)
 
 
 def is_used_by(optimizers: Sequence[torch.optim.Optimizer]) -> bool:

@@ -46,6 +46,7 @@ def create(
     local_buffers: bool = False,
     shared_buffers: Iterable[str] = (),
     drift_correction: bool = True,
+    opacus_limit: _opacus.Limit | None = None,
     **options: Any,
 ) -> "Peer":
     """Creates a session that starts from the model's parameters, or resumes the session of this name.
@@ -56,7 +57,7 @@ def create(
     With `local_buffers`, each peer keeps its own running statistics. In a private session,
     other buffers stay local unless every site names them in `shared_buffers`. The other keywords are the options of
     `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`. `drift_correction=False` keeps
-    the sites' mean gradients out of their updates.
+    the sites' mean gradients out of their updates. `opacus_limit` is a site's PrivacyEngine, epsilon and delta.
     """
     Peer._close_abandoned(name, options)
     group, (model, optimizers) = Group(), without_wrappers(model, optimizer)
@@ -70,6 +71,7 @@ def create(
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
     save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs, dataset)
     peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
+    peer._opacus_limit = opacus_limit
     peer._is_creator = (simulated := simulated_peer()) is None or simulated.number == 0
     has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
     if pools_epochs and peer._is_site and not has_fixed_end and not simulated_peer():
@@ -86,13 +88,14 @@ def join(
     local: Layers = (),
     shared_buffers: Iterable[str] = (),
     drift_correction: bool = True,
+    opacus_limit: _opacus.Limit | None = None,
     **options: Any,
 ) -> "Peer":
     """Joins or resumes a session with an invitation, or with a file that contains one.
 
     The model must have the session's tensors, and holds the session's values when this returns. The other keywords
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
-    `drift_correction=False` keeps this site's gradients out of its updates.
+    `drift_correction=False` keeps this site's gradients out of its updates. `opacus_limit` is as for `create`.
     """
     if not drift_correction:
         withheld = options.get("withhold") or []
@@ -109,7 +112,7 @@ def join(
     group = Group()
     group.lead(lambda: warn_of_ignored("join", options))
     peer = Peer(group, parameters, optimizers, lambda: _opening.join(invitation, options))
-    peer._noisy_steps = peer._total_steps if adds_noise(optimizer) else None
+    peer._opacus_limit = opacus_limit
     return peer._registered(invitation, options)
 
 
@@ -140,8 +143,7 @@ class Peer:
         # The creator's first run keeps the script's random numbers, so that a lone peer trains as one process would.
         self._is_creator = False
         self._randomness: Randomness | None = None
-        # With Opacus, the session's steps when this site joined it.
-        self._noisy_steps: int | None = None
+        self._opacus_limit: _opacus.Limit | None = None
         # Only the creator has this, and only if the end follows the sites' rows.
         self._first_length: Length | None = None
         # Whether the script has asked for `total_steps`, or for a loader's length while it had no scheduler yet.
@@ -486,7 +488,10 @@ class Peer:
         self._member.unsent_steps += 1
         # The output of a compiled model may be overwritten by its next run.
         self._losses.append(value.reshape(()).clone())
-        if not self._steps:
+        if not self._steps and _opacus.is_spent(self._opacus_limit):
+            self._warn("this site has spent its opacus_limit, so it sends nothing more")
+            self._close(None)
+        elif not self._steps:
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
             # A loop that is bounded by that number asks for no further batch, but its last update must still be sent.
@@ -547,7 +552,7 @@ class Peer:
         if self._is_closed and not self._member.has_ended:
             raise DriftlessError("this peer is closed; call create or join again to resume")
         if not self._member.has_begun and self._version != self._parameters.version() and not self._is_closed:
-            self._warn("weights that are loaded after create or join are replaced by the session's; load them before")
+            raise DriftlessError("weights that are loaded after create or join would be lost; load them before")
         # A loop that was interrupted may be run again, and repeats its last batch.
         self._rows, self._is_in_step = rows, False
         distinct = distinct or rows
@@ -557,6 +562,11 @@ class Peer:
             # A script may import Opacus after create or join.
             _opacus.ignore_seeds()
             is_secret = self._is_site and _opacus.is_used_by(self._optimizers)
+            if (
+                is_secret
+                and (accountant := _opacus.accountant_of(self._opacus_limit)) not in self._member.checkpoint.others
+            ):
+                self.register_for_checkpointing(accountant)
             secret = self._member.group.lead(lambda: entropy().getrandbits(128)) if is_secret else 0
             self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
             self._member.begin(distinct, loader.lookahead if loader else 0)
@@ -608,11 +618,6 @@ class Peer:
             self._close(error)
             raise
         self._version = self._parameters.version()
-        if self._noisy_steps and (self._total_steps or 0) > self._noisy_steps:
-            self._warn(
-                f"the session has grown from {self._noisy_steps} to {self._total_steps} steps, so Opacus may spend "
-                "more than you planned; stop this script when its accountant reaches your epsilon"
-            )
         if order is not None:
             if self._shuffle is not None:
                 order["indices"], order["upcoming"] = self._shuffle.replace(order["indices"], order["upcoming"])

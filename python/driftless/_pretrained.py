@@ -11,7 +11,7 @@ import transformers
 from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer, PreTrainedTokenizerFast
 
 from driftless import _companions
-from driftless._errors import DriftlessError, logger
+from driftless._errors import DriftlessError
 
 # AutoModelForCausalLM comes last, because it loads only the language model of some. Older versions lack the first.
 _LOADERS = ("AutoModelForMultimodalLM", "AutoModelForImageTextToText", "AutoModelForCausalLM")
@@ -46,12 +46,10 @@ class Pretrained:
             config, "is_decoder", False
         )
         has_encoder = is_masked or config.is_encoder_decoder
-        fitting = [one for one in (loaders[-1:] if has_encoder else loaders) if type(config) in one._model_mapping]
+        fitting = [one for one in loaders if type(config) in one._model_mapping]
         reason = f"{self.name} is a {config.model_type} model, which is not made to continue a text"
-        if not fitting and not hasattr(config, "auto_map"):
+        if has_encoder or (not fitting and not hasattr(config, "auto_map")):
             raise DriftlessError(f"{reason}. {OWN_SCRIPT}")
-        if has_encoder:
-            logger.warning("warning: %s, so the result will be useless for its own task. %s", reason, OWN_SCRIPT)
         return fitting[0] if fitting else AutoModelForCausalLM
 
     def _load_tokenizer(self) -> Any:

@@ -31,6 +31,8 @@ def linear():
 
 def create(folder, model, optimizer, **options):
     options = {"dataset_size": 512, "batch_size": 8, "epochs": 1, "seed": 1, **options}
+    if options.get("private") and "min_sites" not in options:
+        options.setdefault("start_with", 1)
     return driftless.create("test", model, optimizer, dir=folder, **options)
 
 

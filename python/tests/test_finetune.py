@@ -142,7 +142,7 @@ def test_a_private_session_stores_no_fingerprint_of_its_data(folders, monkeypatc
     save_base("granite", BASE)
     descriptions = []
     monkeypatch.setattr(_finetune.Trainer, "train", lambda _, peer: descriptions.append(peer._member.description))
-    assert alone(folders[0], "--lora --private") == 0
+    assert alone(folders[0], "--lora --private --min-sites 1") == 0
     assert "constants" not in descriptions[0]
 
 

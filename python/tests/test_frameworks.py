@@ -59,7 +59,7 @@ def test_trainers_with_one_dataset_and_seed_get_different_batches_and_a_whole_sc
 
     firsts = []
     for folder in folders[:2]:
-        callback = DriftlessCallback.create("test", dir=folder)
+        callback = DriftlessCallback.create("test", start_with=1, dir=folder)
         trainer, batches = trainer_of(folder, callback, None), []
         trainer.model.register_forward_pre_hook(
             lambda _, __, given, to=batches: to.append(given["x"]), with_kwargs=True
@@ -77,7 +77,9 @@ def test_the_best_model_of_a_trainer_is_kept(folders):
     # The loss falls, so the first checkpoint is the best by this measure.
     best = {"load_best_model_at_end": True, "metric_for_best_model": "loss", "greater_is_better": True}
     every = {"eval_strategy": "steps", "save_strategy": "steps", "eval_steps": 8, "save_steps": 8}
-    trainer = trainer_of(folders[0], DriftlessCallback.create("test", dir=folders[0]), None, **best, **every)
+    trainer = trainer_of(
+        folders[0], DriftlessCallback.create("test", start_with=1, dir=folders[0]), None, **best, **every
+    )
     trainer.train()
     losses = [line["eval_loss"] for line in trainer.state.log_history if "eval_loss" in line]
     assert trainer.evaluate()["eval_loss"] == pytest.approx(max(losses)) and max(losses) > losses[-1] + 0.1
@@ -90,7 +92,7 @@ def test_a_trainer_reads_a_stream(folders):
         def __iter__(self):
             return ({"x": x, "labels": y} for x, y in points(4096, seed=2))
 
-    callback = DriftlessCallback.create("test", dir=folders[0])
+    callback = DriftlessCallback.create("test", start_with=1, dir=folders[0])
     trainer_of(folders[0], callback, Stream(), max_steps=60).train()
     assert callback.peer.is_complete and command(folders[0], "list")[0]["sessions"]
 

@@ -4,11 +4,12 @@ import json
 
 import pytest
 import torch
-from helpers import create, linear, regression, take_step
+from helpers import command, create, linear, regression, take_step
 from opacus import GradSampleModule, PrivacyEngine
 from opacus.optimizers import DPOptimizer
 from torch.utils.data import DataLoader
 
+import driftless
 from driftless import _opacus
 from driftless._simulation import VARIABLE, entropy
 
@@ -39,7 +40,8 @@ def seeded_run(folder, way):
     (model, inner), rows = linear(), []
     own = torch.Generator().manual_seed(0) if way == "own generators" else None
     noise = noise_of(inner)
-    model, optimizer, loader = PrivacyEngine().make_private(
+    engine = PrivacyEngine(accountant="rdp")
+    model, optimizer, loader = engine.make_private(
         module=model,
         optimizer=inner,
         data_loader=DataLoader(zeros(), 32, shuffle=True, generator=own),
@@ -49,7 +51,7 @@ def seeded_run(folder, way):
         poisson_sampling=way != "shuffled",
     )
     given = inner if way == "inner optimizer" else optimizer
-    with create(folder, model, given, private=True, batch_size=32, period=16) as peer:
+    with create(folder, model, given, private=True, batch_size=32, period=16, opacus_limit=(engine, 8, 1e-5)) as peer:
         peer.register_for_checkpointing(GlobalState())
         steps = peer.steps(loader if way == "shuffled" else 512)
         batches = peer.batches(zeros()) if way == "batches" else (one for _, one in zip(steps, loader, strict=False))
@@ -70,9 +72,35 @@ def test_noise_and_batches_differ_between_sites_and_after_a_restart(folders, way
     assert torch.tensor(noise).std() == pytest.approx(2 / 32, rel=0.3)
 
 
+@pytest.mark.parametrize("epsilon", [None, 0.8, 1.2, 2.0])
+def test_a_site_states_its_limit_and_sends_nothing_beyond_it(folders, epsilon):
+    (model, inner), engine, spent = linear(), PrivacyEngine(accountant="rdp"), [0]
+    model, optimizer, loader = engine.make_private(
+        module=model, optimizer=inner, data_loader=DataLoader(zeros(), 32), noise_multiplier=2, max_grad_norm=1
+    )
+    options = {"private": True, "batch_size": 32, "period": 4, "epochs": 50}
+    with create(folders[0], model, optimizer, opacus_limit=epsilon and (engine, epsilon, 1e-5), **options) as peer:
+        if epsilon is None:
+            with pytest.raises(driftless.DriftlessError, match="opacus_limit"):
+                next(iter(peer.steps(512)))
+            return
+        for _ in peer.steps(512):
+            take_step(peer, model, optimizer, *next(iter(loader))[:2])
+            spent.append(engine.get_epsilon(1e-5))
+    sent = command(folders[0], "verify")[-1]["tokens"] // 32
+    assert spent[sent] <= epsilon < spent[-1] and len(spent) - sent < 12
+
+
 def noisy(model):
     inner = torch.optim.SGD(model.parameters(), 0.01)
     return DPOptimizer(inner, noise_multiplier=2, max_grad_norm=1, expected_batch_size=32), noise_of(inner)
+
+
+def limit():
+    """A limit that these few steps do not reach."""
+    engine = PrivacyEngine(accountant="rdp")
+    engine.accountant.step(noise_multiplier=2, sample_rate=0.1)
+    return {"opacus_limit": (engine, 8, 1e-5), "start_with": 1, "period": STEPS}
 
 
 def fit_with_lightning(folder):
@@ -92,7 +120,7 @@ def fit_with_lightning(folder):
             optimizer, self.noise = noisy(self)
             return optimizer
 
-    module, callback = Module(), DriftlessCallback.create("test", dir=folder, period=STEPS, drift_correction=False)
+    module, callback = Module(), DriftlessCallback.create("test", dir=folder, drift_correction=False, **limit())
     trainer = lightning.Trainer(max_steps=STEPS, callbacks=[callback], barebones=True)
     trainer.fit(module, DataLoader(zeros(), 32, shuffle=True))
     return module.noise
@@ -113,7 +141,7 @@ def fit_with_trainer(folder):
             return {"loss": (self.layer(x).flatten() - labels).square().mean()}
 
     model, rows = Model(), [{"x": x, "labels": y} for x, y, _ in zeros()]
-    (optimizer, noise), callback = noisy(model), DriftlessCallback.create("test", dir=folder, period=STEPS)
+    (optimizer, noise), callback = noisy(model), DriftlessCallback.create("test", dir=folder, **limit())
     arguments = TrainingArguments(folder / "out", 32, max_steps=STEPS, save_strategy="no", disable_tqdm=True)
     Trainer(model, arguments, train_dataset=rows, callbacks=[callback], optimizers=(optimizer, None)).train()
     return noise

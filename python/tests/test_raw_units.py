@@ -59,7 +59,8 @@ def test_the_cards_coefficients_are_those_of_the_model_and_near_the_maximum_like
     rows = [("age", "income", "smoker", "died"), *zip(age, income, smoker, died.astype(int), strict=True)]
     data, out = tmp_path / "own.csv", tmp_path / "model"
     data.write_text("".join(",".join(map(str, row)) + "\n" for row in rows))
-    command(folders[0], "new", "t", "--private", "--model=linear", "--epochs=4", "--seed=1", f"--data={data}")
+    flags = ["--private", "--min-sites=1", "--model=linear", "--epochs=4", "--seed=1"]
+    command(folders[0], "new", "t", *flags, f"--data={data}")
     command(folders[0], "export", "t", "--out", out)
 
     [equation] = json.loads((out / "model.json").read_text())["coefficients"]

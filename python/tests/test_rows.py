@@ -181,7 +181,7 @@ def test_lightning_counts_its_samplers_its_limits_and_a_later_loader(folders, to
 
     loaders = [drawing(SubsetRandomSampler(range(rows))) for rows in (160, 160, 3)]
     callback, validation = (
-        DriftlessCallback.create("test", period=10, dir=folders[0]),
+        DriftlessCallback.create("test", start_with=1, period=10, dir=folders[0]),
         [DataLoader(DATA, 4), drawing(None)],
     )
     with pytest.raises(DriftlessError, match="trains on 3 distinct rows"):
@@ -204,7 +204,7 @@ def test_no_update_from_three_rows_leaves_a_site_that_requires_fifty(folders):
 def test_a_fast_dev_run_trains_a_whole_period_and_is_not_refused(folders):
     from driftless.lightning import DriftlessCallback
 
-    callback = DriftlessCallback.create("test", dir=folders[0])
+    callback = DriftlessCallback.create("test", start_with=1, dir=folders[0])
     fit(callback, [DataLoader(DATA, 8, shuffle=True)], fast_dev_run=True)
     assert callback.peer.is_complete
 
@@ -212,7 +212,7 @@ def test_a_fast_dev_run_trains_a_whole_period_and_is_not_refused(folders):
 def test_a_trainer_counts_its_samplers(folders, told):
     from driftless.callback import DriftlessCallback
 
-    callback = DriftlessCallback.create("test", dir=folders[0])
+    callback = DriftlessCallback.create("test", start_with=1, dir=folders[0])
     trainer = trainer_of(folders[0], callback, None, eval_strategy="epoch", dataloader_drop_last=True)
     trainer._get_train_sampler = lambda *_: SubsetRandomSampler(range(40))
     trainer._get_eval_sampler = lambda *_: range(15)

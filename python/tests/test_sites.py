@@ -91,11 +91,13 @@ def test_a_smaller_site_that_pauses_is_in_every_round_and_has_the_sessions_epoch
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_the_model_and_the_optimizer_of_opacus_train(folders, tmp_path):
     (plain, optimizer), dataset = linear(), regression()
-    model, optimizer, loader = opacus.PrivacyEngine().make_private(
+    engine = opacus.PrivacyEngine(accountant="rdp")
+    model, optimizer, loader = engine.make_private(
         module=plain, optimizer=optimizer, data_loader=DataLoader(dataset, 32), noise_multiplier=0.5, max_grad_norm=1
     )
     batches = itertools.chain.from_iterable(itertools.repeat(loader))
-    with create(folders[0], model, optimizer, private=True, batch_size=32, epochs=20) as peer:
+    options = {"private": True, "batch_size": 32, "epochs": 20, "opacus_limit": (engine, 1000, 1e-5)}
+    with create(folders[0], model, optimizer, **options) as peer:
         for _, (x, y, _) in zip(peer.steps(512), batches, strict=False):
             take_step(peer, model, optimizer, x, y)
     command(folders[0], "export", "--out", tmp_path / "out")
@@ -112,7 +114,7 @@ def test_predict_and_the_onnx_model_read_a_file_as_training_did(folders, tmp_pat
 
     words = ["former smoker", "N", "\xe9mile", "3"]
     rows = [(at % 17 + 0.5, words[at % 4] if at > 3 else "rare", at % 4 < 2) for at in range(200)]
-    own = ["--rename=tobacco=smoker", "--map=smoker:N=never", "--map=level:999=", "--missing=fill"]
+    own = ["--min-sites=1", "--rename=tobacco=smoker", "--map=smoker:N=never", "--map=level:999=", "--missing=fill"]
     data = write("own.csv", [("level", "tobacco", "y"), *rows])
     command(folders[0], "new", "t", "--private", "--model=linear", "--stop-at=2000", f"--data={data}", *own)
     words += ["Former Smoker", "fORMER_smoker", "former smoker.", "n", "NEVER ", "\xc9mile", "3.0", "NA", "", "unknown"]

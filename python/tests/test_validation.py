@@ -136,7 +136,10 @@ def test_lightning_validates_and_reports_the_certified_weights(folders):
         def configure_optimizers(self):
             return torch.optim.AdamW(self.parameters(), 0.02)
 
-    callback, module = DriftlessCallback.create("test", metrics=["dice"], period=20, seed=1, dir=folders[0]), Module()
+    callback, module = (
+        DriftlessCallback.create("test", start_with=1, metrics=["dice"], period=20, seed=1, dir=folders[0]),
+        Module(),
+    )
     quiet = {"logger": False, "enable_checkpointing": False, "enable_progress_bar": False, "num_sanity_val_steps": 0}
     trainer = lightning.Trainer(max_epochs=1, val_check_interval=8, callbacks=[callback], **quiet)
     trainer.fit(module, DataLoader(regression(), 8, shuffle=True), DataLoader(HELD_OUT, 64))

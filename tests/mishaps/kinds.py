@@ -11,8 +11,9 @@ TEXT = "--data=text.txt --model=gpt:1-2-16-16 --learning-rate=0.01 --batch=16"
 # All sessions run until the owner ends them. If they have an end of their own, that is far away.
 ENDLESS_TEXT = f"{TEXT} --tokens=100k --forever"
 TABLE = "--data=rows0.csv --model=mlp:8 --batch=16 --tokens=100k"
-# With a short schedule, the sites validate often.
-SITES = "--data=rows0.csv --model=mlp:8 --batch=16 --private --tokens=5k --stop-at=100k"
+# With a short schedule, the sites validate often. All but the owner may leave, so one site must be enough.
+PRIVATE = "--private --min-sites=1"
+SITES = f"--data=rows0.csv --model=mlp:8 --batch=16 {PRIVATE} --tokens=5k --stop-at=100k"
 SCRIPT = "--stop-at=100k"
 EPSILON = 8
 # The rows of a script's site, the batch size of all sites, and the rows that they require, which are those of a round.
@@ -84,9 +85,9 @@ KINDS = {
     "ef21": Kind(f"{TABLE} --method=ef21 --period=5 --gamma=0.1", without="rate typo period"),
     "spsa": Kind(f"{TABLE} --method=spsa", without="rate typo period", step=2, manifest="batch_steps = 4"),
     "fedcompass": Kind(f"{SITES} --method=fedcompass --period=20", has_elections=False, without="period"),
-    "script-sites": Kind(f"{SCRIPT} --private --period=5", is_script=True, also="script_crash"),
+    "script-sites": Kind(f"{SCRIPT} {PRIVATE} --period=5", is_script=True, also="script_crash"),
     "budget": Kind(
-        "--data=rows0.csv --private --batch=16 --period=5 --stop-at=30k",
+        f"--data=rows0.csv {PRIVATE} --batch=16 --period=5 --stop-at=30k",
         f"--privacy-budget={EPSILON} --privacy-unit=record",
     ),
     "planned-link": Kind(f"{ENDLESS_TEXT} --peer-up={PLANNED_LINK} --peer-down={PLANNED_LINK}", step=2),

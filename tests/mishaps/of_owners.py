@@ -12,7 +12,7 @@ SAME_RATE = "that is the learning rate already"
 REPLACED = "a later command has replaced"
 # A kept state may be deleted between `status` and `change`.
 NO_ROLLBACK = ("is not in this folder", "has just been rolled back")
-NO_BEST = ("no best state", "the latest state is the best one", "cannot tell which state is best")
+NO_BEST = ("no best state", "the latest state is the best one", "cannot tell which state is best", "that choice")
 # The nodes choose the best state on other data than ours. This is a share of the untrained model's loss.
 LOSS_TOLERANCE = 0.1
 

@@ -144,6 +144,7 @@ fn of_masked_updates_only_the_sum_is_known() {
     let mut gone = others.remove(3);
     gone.signal(libc::SIGKILL);
     gone.wait();
+    people[0].asks("change ward --min-sites 4").done();
     counted(&mut coordinator, 4);
     assert_eq!(coordinator.wait(), Some(0));
     assert!(others.iter_mut().all(|other| other.wait() == Some(0)));

@@ -207,7 +207,9 @@ fn in_a_session_that_anyone_can_read_the_commands_say_so() {
     let settings = printed.split("[extensions").next().unwrap();
     std::fs::write(
         sites.path("manifest.toml"),
-        format!("{settings}[extensions.invited_readers]\nvalue = false"),
+        format!(
+            "{settings}[extensions.invited_readers]\nvalue = false\n[extensions.strict_reading]\nvalue = true"
+        ),
     )
     .unwrap();
     let _creator = sites.create_shared("--manifest @manifest.toml");

@@ -78,7 +78,7 @@ impl Inputs {
         self.save_manifest("text.toml", TEXT, &["rules", "seed", "data"]);
         self.save_manifest("table.toml", TABLE, &["rules", "seed", "data"]);
         self.save_manifest("sites.toml", &format!("{TABLE} --private"), &[]);
-        for (name, flags) in [("texts", TEXT), ("sites", &format!("{TABLE} --private"))] {
+        for (name, flags) in [("texts", TEXT), ("sites", &format!("{TABLE} --private --min-sites 1"))] {
             self.run("D", &format!("new {name} {flags} --period 2 --stop-at 200 {NODE}")).done();
         }
         let script = "--tensors w.safetensors --dataset-size 100000 --batch 4";
@@ -108,6 +108,7 @@ const SAMPLES: &[&str] = &[
     "--model linear",
     "--from model",
     "--best",
+    "--latest",
     "--height 1",
     "--lora 2",
     "--epochs 7",
@@ -147,6 +148,9 @@ const SAMPLES: &[&str] = &[
     "--equal-weights",
     "--min-sites 5",
     "--secure-aggregation",
+    "--private --min-sites 3 | --no-secure-aggregation",
+    "--encoding utf-16le",
+    "--accept-values",
     "--peers 9",
     "--peer-up 3Mbit",
     "--peer-down 3Mbit",
@@ -228,8 +232,10 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
             assert!(!after.stderr.contains("panicked"), "{source} {own}: {after:?}");
             // A site's own files, and the sheet that it reads of them, are not part of the manifest.
             let is_local = ["--data", "--sheet"].contains(&flag) && source.contains("--private");
+            // These samples are what the source gets anyway. Other tests show their effects.
+            let is_usual = ["--latest", "--accept-values", "--no-secure-aggregation"].contains(&flag);
             match after.code {
-                Some(0) if stable(before) == stable(&after) && !is_local => {
+                Some(0) if stable(before) == stable(&after) && !is_local && !is_usual => {
                     ignored.push(format!("{own} with {source}"));
                 }
                 Some(0) => honoured.push(flag),
@@ -242,7 +248,7 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
     }
     assert!(ignored.is_empty(), "ignored:\n{}", ignored.join("\n"));
     // These samples choose another source, or name something that the files lack.
-    let always_refused = ["--column", "--sheet", "--tensors", "--manifest", "--from"];
+    let always_refused = ["--column", "--encoding", "--sheet", "--tensors", "--manifest", "--from"];
     for (_, flag, _) in SAMPLES.iter().map(|sample| parts(sample)) {
         assert!(honoured.contains(&flag) || always_refused.contains(&flag), "no source honours {flag}");
     }

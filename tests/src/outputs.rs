@@ -20,7 +20,7 @@ impl Site {
 
     fn train(self, table: &str) -> Site {
         fs::write(self.path("train.csv"), table).unwrap();
-        let options = "--model linear --stop-at 2000 --listen 127.0.0.1:0 --threads 1";
+        let options = "--model linear --min-sites 1 --stop-at 2000 --listen 127.0.0.1:0 --threads 1";
         self.run(&format!("new ward --private --data @train.csv {options}")).done();
         self
     }

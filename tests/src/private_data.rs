@@ -87,7 +87,8 @@ fn datasets_are_accepted_in_utf_16_and_json_lines() {
 
     let dir = at("private");
     let new =
-        ["new", "own", "--private", "--data", text(&at("wide.txt")), "--dir", text(&dir)].map(str::to_owned);
+        ["new", "own", "--private", "--min-sites=1", "--data", text(&at("wide.txt")), "--dir", text(&dir)]
+            .map(str::to_owned);
     let mut own = Running::start(new.iter().map(String::as_str).chain(node));
     own.event("trained");
     own.signal(libc::SIGINT);

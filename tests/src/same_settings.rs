@@ -59,6 +59,12 @@ fn settings(manifest: &Manifest) -> Value {
     // The node enforces this, and the simulator has no uninvited peers.
     fields["extensions"]["invited_readers"] = Value::Null;
     fields["extensions"]["revocable_readers"] = Value::Null;
+    // The simulator reads a table as rules 5 do, and splits one table into all sites.
+    fields["extensions"]["strict_reading"] = Value::Null;
+    fields["extensions"]["names_best"] = Value::Null;
+    if let Some(rows) = fields.pointer_mut("/method/fedadam/rows") {
+        *rows = Value::Null;
+    }
     fields["data"] = json!((manifest.data.is_private(), manifest.data.site_settings()));
     fields
 }
@@ -117,7 +123,7 @@ fn all_three_give_the_same_settings_for_every_method_and_source() {
             let flags = format!(
                 "{source} {} {forecast} {}",
                 only(method != "auto", &format!("--method {method}")),
-                only(is_private, "--private")
+                only(is_private, "--private --min-sites 1")
             );
             let (new, _) = printed(&folder, &format!("{flags} --data {data} --stop-at {tokens}"));
 
@@ -206,7 +212,8 @@ fn repeating_a_setting_of_a_table_changes_nothing() {
 
 #[test]
 fn sites_keep_sgd_at_a_rate_that_suits_adamw_and_are_warned() {
-    let (manifest, notes) = printed(&inputs(), "--data a.csv --private --model mlp --learning-rate 0.001");
+    let (manifest, notes) =
+        printed(&inputs(), "--data a.csv --private --method fedavg --learning-rate 0.001");
     assert_eq!((manifest.training.optimizer, manifest.training.learning_rate), (Optimizer::Sgd, 0.001));
     assert!(notes.contains("warning: the model may learn little at a learning rate of 0.001"), "{notes}");
 }

@@ -108,12 +108,14 @@ fn a_late_joiner_is_warned_and_a_table_that_moved_is_found() {
     let found =
         ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private", "--seed=1"];
     // The learning rate schedule ends after the first round.
-    let mut first = Running::start(found.iter().chain(&["--tokens", "100", "--stop-at", "1G"]).chain(&NODE));
+    let mut first = Running::start(
+        found.iter().chain(&["--tokens", "100", "--stop-at", "1G", "--min-sites", "1"]).chain(&NODE),
+    );
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
     first.event("block");
     let mut second = other.joins(&invitation, &other.table);
     second.until("a word on that", |line| {
-        line.to_string().contains("learning rate has fully decayed: 2% is left")
+        line.to_string().contains("learning rate has fully decayed: 3% is left")
     });
     second.signal(libc::SIGINT);
     assert_eq!(second.wait(), Some(0));

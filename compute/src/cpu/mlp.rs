@@ -1,5 +1,6 @@
 //! The forward and backward passes of a multilayer perceptron with ReLU.
 
+use super::ensemble::{Heads, keep_blocks};
 use super::matmul::{Matrix, Write, multiply};
 use super::reduce::{add_bias, add_column_sums};
 use super::transpose::transpose;
@@ -11,6 +12,8 @@ pub(crate) struct Mlp {
     layers: Vec<Dense>,
     /// (R, out) of each layer after its ReLU, the logits last; a backward pass leaves their gradients.
     outputs: Vec<Buffer>,
+    /// The members of an ensemble, or 1.
+    members: usize,
     /// (R, widest): the gradient between two layers.
     running: Buffer,
     transposed: Transposed,
@@ -28,11 +31,12 @@ impl Transposed {
 
 impl Mlp {
     /// Buffers for `rows` rows.
-    pub(crate) fn new(shape: &MlpShape, rows: usize) -> Mlp {
+    pub(crate) fn new(shape: &MlpShape, members: usize, rows: usize) -> Mlp {
         let layers = shape.table().1;
         let outputs = layers.iter().map(|layer| Buffer::zeros(rows * layer.outputs)).collect();
         Mlp {
             outputs,
+            members,
             running: Buffer::zeros(rows * shape.hidden),
             transposed: Transposed::new(&layers),
             layers,
@@ -89,22 +93,36 @@ impl Mlp {
             let (before, after) = self.outputs.split_at_mut(index);
             let out = &mut after[0][..rows * layer.outputs];
             if index + 1 == self.layers.len() {
-                nats = match layer.outputs {
-                    1 => squared_error::loss_and_gradient(out, labels, scale),
-                    classes => cross_entropy::loss_and_gradient(out, classes, labels, scale),
-                };
+                if let Some(input) = before.last_mut().filter(|_| self.members > 1) {
+                    let (input, heads) = (
+                        &mut input[..rows * layer.inputs],
+                        Heads { layer, members: self.members, labels, scale },
+                    );
+                    nats = heads.gradient(values, input, out, &mut self.running, gradients);
+                    relu_backward(input, &self.running);
+                    continue;
+                }
+                nats = loss_and_gradient(out, labels, scale);
             }
             match before.last_mut() {
                 None => layer.gradient(features, out, rows, gradients),
                 Some(input) => {
                     let input = &mut input[..rows * layer.inputs];
-                    layer.gradient(input, out, rows, gradients);
+                    layer.gradient_of_blocks(input, out, (rows, self.members), gradients);
                     layer.backward(values, out, rows, &mut self.running);
                     relu_backward(input, &self.running);
                 }
             }
         }
         nats
+    }
+}
+
+/// Returns the summed loss of the outputs (R, classes), and replaces them by its gradient times `scale`.
+pub(super) fn loss_and_gradient(out: &mut [f32], labels: &[u32], scale: f32) -> f64 {
+    match out.len() / labels.len().max(1) {
+        1 => squared_error::loss_and_gradient(out, labels, scale),
+        classes => cross_entropy::loss_and_gradient(out, classes, labels, scale),
     }
 }
 
@@ -134,9 +152,25 @@ impl Dense {
         rows: usize,
         gradients: &mut Gradients<'_, '_>,
     ) {
+        self.gradient_of_blocks(input, out, (rows, 1), gradients);
+    }
+
+    /// The same for a layer that connects units only within each of so many `members`.
+    fn gradient_of_blocks(
+        &self,
+        input: &[f32],
+        out: &[f32],
+        (rows, members): (usize, usize),
+        gradients: &mut Gradients<'_, '_>,
+    ) {
         let input = Matrix::new(input, rows, self.inputs, self.inputs);
         let transposed = Matrix::new(out, rows, self.outputs, self.outputs).transposed();
-        multiply(&mut gradients.of(&self.weight), self.inputs, Write::Replace, 1.0, transposed, input);
+        let mut weight = gradients.of(&self.weight);
+        multiply(&mut weight, self.inputs, Write::Replace, 1.0, transposed, input);
+        if members > 1 {
+            keep_blocks(&mut weight, self.inputs, members);
+        }
+        drop(weight);
         let [mut bias] = gradients.of_vectors([&self.bias]);
         add_column_sums(out, &mut bias);
     }

@@ -14,6 +14,7 @@ mod convolution;
 pub(crate) mod cross_entropy;
 pub(crate) mod decoder;
 mod engine;
+mod ensemble;
 mod forward;
 pub(crate) mod gelu;
 mod gradients;

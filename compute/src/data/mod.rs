@@ -26,7 +26,9 @@ pub use error::DataError;
 pub use order::shuffled_index;
 pub(crate) use samples::Gathered;
 pub use samples::{Data, Example, Mismatch};
-pub use table::{IdxError, LineError, Scaling, Split, Table, TableError, TableOptions, with_labels};
+pub use table::{
+    Expand, IdxError, LineError, Rows, Scaling, Split, Table, TableError, TableOptions, with_labels,
+};
 pub(crate) use tokenizer::MAX_TOKENIZER_BYTES;
 pub use tokenizer::{Progress, Tokenizer};
 pub use validation::{Evaluation, evaluate};

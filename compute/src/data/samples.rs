@@ -243,9 +243,9 @@ impl Data {
                 features.clear();
                 labels.clear();
                 for place in places {
-                    let (values, label) = table.row(row(table, place));
-                    features.extend_from_slice(values);
-                    labels.push(label);
+                    let row = row(table, place);
+                    table.append(row, features);
+                    labels.push(table.labels()[row]);
                 }
             }
             // Callers never pass a buffer of another kind of dataset.

@@ -61,9 +61,10 @@ pub fn as_in_transformers(
     if let Some(token) = named_tokens(&settings)
         .find(|token| is_used(token) && added.iter().all(|one| one["content"] != *token))
     {
-        warnings.push(format!(
-            "warning: transformers makes one new token of {token:?}, but tokenizer.json splits it into several; add it there"
-        ));
+        let reason = format!(
+            "transformers makes one new token of {token:?}, but this file splits it into several; add it there"
+        );
+        return Err(HuggingFaceError::Config { path: tokenizer.into(), reason });
     }
     let mut differs = added != own;
     all["added_tokens"] = added.into();

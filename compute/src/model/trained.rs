@@ -1,4 +1,4 @@
-//! A model together with the token rows that LoRA trains beside its adapters.
+//! A model together with how it is trained: the token rows beside LoRA's adapters, or the members of an ensemble.
 
 use super::error::check_bounds;
 use super::{DecoderShape, Family, Shape, ShapeError, Tensor};
@@ -11,6 +11,7 @@ use std::ops::Range;
 pub struct TrainedShape {
     shape: Shape,
     tokens: Vec<Range<usize>>,
+    members: usize,
 }
 
 /// Where the parameters of N trained tokens lie.
@@ -40,7 +41,7 @@ impl TokenLayout {
 
 impl<T: Into<Shape>> From<T> for TrainedShape {
     fn from(shape: T) -> TrainedShape {
-        TrainedShape { shape: shape.into(), tokens: Vec::new() }
+        TrainedShape { shape: shape.into(), tokens: Vec::new(), members: 1 }
     }
 }
 
@@ -53,6 +54,19 @@ impl TrainedShape {
             self.tokens = tokens.into_iter().filter(|range| !range.is_empty()).collect();
         }
         self
+    }
+
+    /// Trains an MLP as an ensemble: each of the `members` has an equal share of every hidden layer, and a loss of its own. The MLP's
+    /// output is the mean of theirs.
+    #[must_use]
+    pub fn with_members(self, members: usize) -> TrainedShape {
+        TrainedShape { members, ..self }
+    }
+
+    /// The number of MLPs that are trained side by side.
+    #[must_use]
+    pub fn members(&self) -> usize {
+        self.members
     }
 
     /// The model's shape.

@@ -1,6 +1,6 @@
 //! The smoothness of logistic regression, against eigenvalues of an independent solver (LAPACK's, through NumPy).
 
-use driftless_compute::{AUSTRALIAN, Batch, LogisticShape, Scaling, Split, Table, TableOptions};
+use driftless_compute::{AUSTRALIAN, LogisticShape, Scaling, Split, Table, TableOptions};
 
 const SHAPE: LogisticShape = LogisticShape { inputs: 14, regularization: 1e-3 };
 
@@ -8,7 +8,7 @@ const SHAPE: LogisticShape = LogisticShape { inputs: 14, regularization: 1e-3 };
 fn rows() -> Vec<f32> {
     let options = TableOptions { inputs: None, scaling: Scaling::Raw, split: Split::Whole };
     let table = Table::embedded(AUSTRALIAN, options, [0; 32]).unwrap();
-    let Batch::Rows { features, .. } = table.rows(0..690) else { panic!("rows") };
+    let driftless_compute::Rows { features, .. } = table.rows(0..690);
     features.to_vec()
 }
 

@@ -1,7 +1,7 @@
 //! Tests numeric tables: parsing, splitting, scaling and errors.
 
 use driftless_compute::{
-    AUSTRALIAN, Batch, DIGITS, DataError, IdxError, LineError, RowShape, Scaling, Split, Table, TableError,
+    AUSTRALIAN, DIGITS, DataError, IdxError, LineError, RowShape, Scaling, Split, Table, TableError,
     TableOptions, with_labels,
 };
 use flate2::Compression;
@@ -36,7 +36,7 @@ fn idx(sizes: &[u32], values: &[u8]) -> Vec<u8> {
 
 /// Features and labels of all rows.
 fn all(table: &Table) -> (Vec<f32>, Vec<u32>) {
-    let Batch::Rows { features, labels } = table.rows(0..table.samples() as usize) else { panic!("rows") };
+    let driftless_compute::Rows { features, labels } = table.rows(0..table.samples() as usize);
     (features.to_vec(), labels.to_vec())
 }
 
@@ -227,7 +227,7 @@ fn four_fifths_are_for_training_and_the_shuffle_is_always_the_same() {
     let rows = |seed: u8| {
         let table = Table::open(&path, options, [seed; 32]).unwrap();
         assert_eq!((table.samples(), table.validation_rows()), (82, 21));
-        let Batch::Rows { features, labels } = table.rows(0..103) else { panic!("rows") };
+        let driftless_compute::Rows { features, labels } = table.rows(0..103);
         assert!(features.iter().zip(labels).all(|(row, label)| *row as u32 % 3 == *label));
         features.to_vec()
     };
@@ -240,7 +240,7 @@ fn four_fifths_are_for_training_and_the_shuffle_is_always_the_same() {
     // Scaled by the largest row that trains: 102, or less where that row is for validation.
     let largest = shuffled[..82].iter().fold(0.0_f32, |a, b| a.max(*b));
     let table = Table::open(&path, TableOptions::default(), SEED).unwrap();
-    let Batch::Rows { features, .. } = table.rows(0..103) else { panic!("rows") };
+    let driftless_compute::Rows { features, .. } = table.rows(0..103);
     assert!(features.iter().zip(&shuffled).all(|(scaled, raw)| *scaled == raw / largest));
 }
 
@@ -271,7 +271,7 @@ fn features_of_libsvm_are_scaled_one_by_one() {
     assert_eq!(all(&Table::open(&path, options, SEED).unwrap()), (expected, vec![1, 0, 1]));
 
     let table = Table::embedded(AUSTRALIAN, TableOptions::default(), SEED).unwrap();
-    let Batch::Rows { features, .. } = table.rows(0..table.samples() as usize) else { panic!("rows") };
+    let driftless_compute::Rows { features, .. } = table.rows(0..table.samples() as usize);
     assert!((0..14).all(|column| {
         let largest = features.chunks(14).map(|row| row[column].abs()).fold(0.0, f32::max);
         largest == 1.0
@@ -328,10 +328,7 @@ fn rare_classes_come_as_often_as_others_if_they_are_balanced() {
     let features: Vec<f32> = (0..100).map(|row| row as f32).collect();
     let shape = RowShape { inputs: 1, classes: 2 };
     let table = Table::of_rows(features, labels, shape, Split::Shuffled, [3; 32]).unwrap();
-    let rare = match table.rows(0..80) {
-        Batch::Rows { labels, .. } => labels.iter().filter(|label| **label == 1).count() as u64,
-        Batch::Tokens(_) => unreachable!(),
-    };
+    let rare = table.labels()[..80].iter().filter(|label| **label == 1).count() as u64;
     assert_eq!((table.samples(), table.training_rows()), (80, 80));
     let balanced = table.balanced();
     let times = ((80 - rare) as f64 / rare as f64).round() as u64;

@@ -2,28 +2,24 @@
 
 use driftless_protocol::agreed::manifest::{Bins, Kind, Scale, Schema};
 
-use crate::disclosure::{MIN_RECORDS, without_outliers};
+use crate::disclosure::MIN_RECORDS;
 
 /// The fewest and the most bins of a column.
-const BINS: (usize, usize) = (4, 16);
+const BINS: (usize, usize) = (4, 32);
 /// With fewer rows in each bin, for every two classes, a model would fit their noise.
-const ROWS_PER_BIN: u64 = 150;
-/// Bins do not take a table beyond this many inputs, or this many encoded values.
-const MOST_INPUTS: usize = 512;
-const MOST_VALUES: u64 = 1 << 26;
+const ROWS_PER_BIN: u64 = 100;
+/// The columns of a wide table share this many bins, since each lengthens every update.
+const MOST_BINS: usize = 4096;
 
-/// Evenly spaced quantiles of a column, in ascending order and rounded to a hundredth or so of its scale. A short column has none.
+/// Evenly spaced quantiles of a column, in ascending order. A short column has none.
 ///
-/// Each is the mean of ten neighbouring values, or a value that ten records have. `values` has at most one for each record.
-#[must_use]
-pub fn quantiles(values: Vec<f32>, scale: Scale) -> Vec<f32> {
-    let mut values = without_outliers(&(0..).zip(values).collect::<Vec<_>>());
+/// Each is the mean of ten neighbouring values, or a value that ten records have. `values` has at most one for each record, and no outlier.
+pub(crate) fn quantiles(mut values: Vec<f32>) -> Vec<f64> {
     let steps = (values.len() / MIN_RECORDS).saturating_sub(1).min(2 * BINS.1);
-    if steps < BINS.0 || scale.spread == 0.0 {
+    if steps < BINS.0 {
         return Vec::new();
     }
     values.sort_unstable_by(f32::total_cmp);
-    let decimals = 2 - scale.spread.log10().floor() as i32;
     let quantile = |step: usize| {
         // The outermost values are left out, since one of them could dominate its mean.
         let first = MIN_RECORDS / 2 + step * (values.len() - 2 * MIN_RECORDS) / steps;
@@ -32,23 +28,36 @@ pub fn quantiles(values: Vec<f32>, scale: Scale) -> Vec<f32> {
         let is_frequent = |value: &&f32| {
             values.get(values.partition_point(|other| other < value) + MIN_RECORDS - 1) == Some(value)
         };
-        let mean = match pooled.iter().find(is_frequent) {
+        match pooled.iter().find(is_frequent) {
             Some(frequent) => f64::from(*frequent),
             None => pooled.iter().map(|value| f64::from(*value)).sum::<f64>() / MIN_RECORDS as f64,
-        };
-        ((mean * 10_f64.powi(decimals)).round() / 10_f64.powi(decimals)) as f32
+        }
     };
     (0..=steps).map(quantile).collect()
 }
 
-/// Gives the numeric columns of a table of this many `rows` bins, if it is large enough. `points` has the quantiles of a column at all
+/// The same, rounded to a hundredth or so of the column's scale, which must not be zero.
+pub(crate) fn rounded(quantiles: &[f64], scale: Scale) -> Vec<f32> {
+    let factor = 10_f64.powi(2 - scale.spread.log10().floor() as i32);
+    quantiles.iter().map(|quantile| ((quantile * factor).round() / factor) as f32).collect()
+}
+
+/// Gives the numeric columns of a table with so many `rows` bins at their `quantiles`.
+pub fn add_bins_at(schema: &mut Schema, rows: u64, quantiles: &std::collections::BTreeMap<String, Vec<f32>>) {
+    add_bins(schema, rows, |name| {
+        quantiles.get(name).into_iter().flatten().map(|value| (*value, 1.0)).collect()
+    });
+}
+
+/// Gives the numeric columns of a table of this many `rows`  bins. `points` has the quantiles of a column at all
 /// sites, each with the number of rows that it stands for.
-pub fn add_bins(schema: &mut Schema, rows: u64, points: impl Fn(&str) -> Vec<(f32, f64)>) {
-    let numeric = schema.columns.iter().filter(|column| column.holds.scale().is_some()).count();
-    let room = MOST_INPUTS.min((MOST_VALUES / rows.max(1)) as usize).saturating_sub(schema.inputs());
-    let count =
-        BINS.1.min((rows / ROWS_PER_BIN) as usize / (schema.outputs() / 2).max(1)).min(room / numeric.max(1));
-    for column in schema.columns.iter_mut().filter(|_| count >= BINS.0) {
+pub(crate) fn add_bins(schema: &mut Schema, rows: u64, points: impl Fn(&str) -> Vec<(f32, f64)>) {
+    let numeric = schema.columns.iter().filter(|column| column.holds.scale().is_some());
+    let varied = numeric.filter(|column| edges(points(&column.name), BINS.1).len() > 2).count();
+    let count = ((rows / ROWS_PER_BIN) as usize / (schema.outputs() / 2).max(1))
+        .min(MOST_BINS / varied.max(1))
+        .clamp(BINS.0, BINS.1);
+    for column in &mut schema.columns {
         let (Kind::Number(Scale { middle, spread }) | Kind::Date(Scale { middle, spread })) = column.holds
         else {
             continue;
@@ -81,6 +90,11 @@ fn edges(mut points: Vec<(f32, f64)>, count: usize) -> Vec<f32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disclosure::without_outliers;
+
+    fn quantiles(values: Vec<f32>, scale: Scale) -> Vec<f32> {
+        rounded(&super::quantiles(without_outliers(&(0..).zip(values).collect::<Vec<_>>())), scale)
+    }
 
     #[test]
     fn quantiles_are_means_of_ten_values_and_hide_an_outlier() {
@@ -98,7 +112,7 @@ mod tests {
             let found = quantiles(values.collect(), Scale { middle: 10.0, spread: 70.0 });
             // The mean of the ten lowest doses is 441.5.
             assert!(
-                found.len() == 33 && found.iter().all(|one| *one == 0.0 || *one >= 441.5),
+                found.len() >= 59 && found.iter().all(|one| *one == 0.0 || *one >= 441.5),
                 "{patients}: {found:?}"
             );
         }

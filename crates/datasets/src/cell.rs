@@ -31,7 +31,7 @@ impl<'a> Cell<'a> {
             return Cell::Text(text);
         }
         let text = text.trim();
-        let is_kept = || dialect == Dialect::Rules6 && PLACEHOLDERS.contains(&text);
+        let is_kept = || dialect != Dialect::Rules5 && PLACEHOLDERS.contains(&text);
         if text.is_empty() || (MISSING.contains(&text) && !is_kept()) {
             Cell::Empty
         } else {
@@ -69,6 +69,30 @@ impl<'a> Cell<'a> {
             Cell::Number(number) => number.to_string(),
             Cell::Date(days) => crate::date::written(*days),
             Cell::Text(text) => (*text).to_owned(),
+        }
+    }
+}
+
+/// A cell that outlives its row.
+pub(crate) enum Kept {
+    Text(String),
+    Other(Cell<'static>),
+}
+
+impl Kept {
+    pub(crate) fn new(cell: &Cell<'_>) -> Kept {
+        match cell {
+            Cell::Text(text) => Kept::Text((*text).to_owned()),
+            Cell::Empty => Kept::Other(Cell::Empty),
+            Cell::Number(number) => Kept::Other(Cell::Number(*number)),
+            Cell::Date(days) => Kept::Other(Cell::Date(*days)),
+        }
+    }
+
+    pub(crate) fn cell(&self) -> Cell<'_> {
+        match self {
+            Kept::Text(text) => Cell::Text(text),
+            Kept::Other(cell) => *cell,
         }
     }
 }

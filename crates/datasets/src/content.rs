@@ -1,22 +1,21 @@
-//! Detects a file's format, compression and text encoding from its content.
+//! Detects a file's format and compression from its content, and checks its text.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
+use crate::decoding::{TextEncoding, guess, wide};
 use crate::error::TableError;
 use crate::limits::{Budget, Expanded, MAX_ROW_BYTES};
 use crate::lines::Lines;
+use crate::reading::{Dialect, Reading};
 
 /// Bytes that are read at a time.
 const CHUNK: usize = 1 << 18;
-/// Bytes that an encoding is guessed from.
-const GUESSED_FROM: u64 = 1 << 24;
 
 /// The most values that are read: 1 GiB of f32.
 pub(crate) const MAX_VALUES: u64 = 1 << 28;
@@ -62,7 +61,7 @@ pub(crate) struct Text {
 
 impl Content {
     /// Inspects a whole file.
-    pub(crate) fn of(path: &Path) -> Result<Content, TableError> {
+    pub(crate) fn of(path: &Path, reading: &Reading) -> Result<Content, TableError> {
         let failed = |error| TableError::io(path, error);
         let mut start = Vec::new();
         let file = File::open(path).map_err(failed)?;
@@ -79,12 +78,35 @@ impl Content {
                 no("unsupported compression: decompress the file first, or use gzip or zstd")
             }
             [b'%', b'P', b'D', b'F', ..] => no("this is a PDF: save the table as CSV or as a workbook"),
+            _ if let Some(reason) = statistics_file(&start) => no(&reason),
             _ if is_page(&start) => {
                 no("this is a web page: open it in a spreadsheet and save it as CSV or as a workbook")
             }
-            _ => Text::of(path, Compression::of(&start), true).map(Content::Text),
+            _ => {
+                let guesses = reading.dialect != Dialect::Strict && reading.encoding.is_none();
+                let encoding = (!guesses).then(|| reading.encoding.unwrap_or_default());
+                Text::of(path, Compression::of(&start), true, encoding).map(Content::Text)
+            }
         }
     }
+}
+
+/// Why the file of a statistics program that begins with `start` is refused.
+fn statistics_file(start: &[u8]) -> Option<String> {
+    let has = |mark: &[u8]| memchr::memmem::find(&start[..start.len().min(512)], mark).is_some();
+    let (program, command) = match start {
+        [102..=115, 1 | 2, 1, 0, ..] => ("Stata", "export delimited"),
+        _ if start.starts_with(b"<stata_dta>") => ("Stata", "export delimited"),
+        [b'$', b'F', b'L', b'2' | b'3', ..] => ("SPSS", "SAVE TRANSLATE /TYPE=CSV"),
+        _ if has(b"SPSS PORT FILE") || has(b"SPSSPORT") => ("SPSS", "SAVE TRANSLATE /TYPE=CSV"),
+        _ if has(b"\xc2\xea\x81\x60\xb3\x14\x11\xcf") || start.starts_with(b"HEADER RECORD*******LIB") => {
+            ("SAS", "PROC EXPORT DBMS=CSV")
+        }
+        _ => return None,
+    };
+    Some(format!(
+        "this file is in a format of {program}, which is not read: save the table as CSV, with `{command}` in {program}"
+    ))
 }
 
 /// Whether a file, compressed or not, holds images or labels in MNIST's IDX format, which has no columns to describe.
@@ -114,8 +136,9 @@ pub fn looks_like_table(path: &Path) -> bool {
         ([b'P', b'K', 3, 4, ..], _) => {
             [&b"xl/"[..], b"spreadsheet"].iter().any(|part| memchr::memmem::find(&start, part).is_some())
         }
+        _ if statistics_file(&start).is_some() => true,
         (_, [b'{' | b'[', ..]) => false,
-        _ if start.contains(&0) && wide(&start).is_none() => false,
+        _ if start.contains(&0) && wide(&start).is_none() && Encoding::for_bom(&start).is_none() => false,
         _ => {
             let lines: Vec<String> =
                 String::from_utf8_lossy(&sample).lines().take(20).map(str::to_owned).collect();
@@ -155,68 +178,84 @@ fn bytes(path: &Path, compression: Compression) -> std::io::Result<Box<dyn Read>
 
 impl Text {
     /// Inspects a text dataset, which has no size limit.
-    pub(crate) fn of_texts(path: &Path) -> Result<Text, TableError> {
+    pub(crate) fn of_texts(path: &Path, encoding: TextEncoding) -> Result<Text, TableError> {
         let mut start = Vec::new();
-        let file = File::open(path).and_then(|file| file.take(4).read_to_end(&mut start));
+        let file = File::open(path).and_then(|file| file.take(512).read_to_end(&mut start));
         file.map_err(|error| TableError::io(path, error))?;
-        Text::of(path, Compression::of(&start), false)
+        statistics_file(&start).map_or(Ok(()), |reason| Err(TableError::file(path, reason)))?;
+        Text::of(path, Compression::of(&start), false, Some(encoding))
     }
 
-    fn of(path: &Path, compression: Compression, is_table: bool) -> Result<Text, TableError> {
+    /// Without an encoding, it is guessed.
+    fn of(
+        path: &Path,
+        compression: Compression,
+        is_table: bool,
+        given: Option<TextEncoding>,
+    ) -> Result<Text, TableError> {
+        let start = starts_of(path)?;
+        let unmarked = given.map_or(wide(&start).unwrap_or(UTF_8), |given| given.0);
+        let encoding = Encoding::for_bom(&start).map_or(unmarked, |(marked, _)| marked);
+        let mut text = Text { compression, returns: false, encoding, quotes: false, lines: 0 };
+        match text.inspect(path, is_table, given.is_some())? {
+            None => Ok(text),
+            Some(line) if given.is_some() => {
+                let reason = format!(
+                    "line {line} is not valid {}. Correct that line, or if the whole file has another encoding, name it, as in \
+                     --encoding windows-1252",
+                    encoding.name()
+                );
+                Err(TableError::file(path, reason))
+            }
+            Some(_) if encoding != UTF_8 => Ok(text),
+            Some(_) => {
+                let guessed =
+                    bytes(path, compression).and_then(guess).map_err(|error| TableError::io(path, error))?;
+                Ok(Text { encoding: guessed, ..text })
+            }
+        }
+    }
+
+    /// Counts the lines and looks for quotes. Returns the first line with an invalid byte, at which it `stops` or not.
+    fn inspect(&mut self, path: &Path, is_table: bool, stops: bool) -> Result<Option<u64>, TableError> {
         let failed = |error| TableError::io(path, error);
-        let mut from = bytes(path, compression).map_err(failed)?;
-        let (mut buffer, mut kept) = (vec![0; CHUNK], 0);
-        let (mut utf8, mut quotes, mut ends) = (true, false, [0, 0]);
-        let mut first = true;
-        let line = Budget::record(MAX_ROW_BYTES);
+        let mut from = BufReader::with_capacity(CHUNK, bytes(path, self.compression).map_err(failed)?);
+        let (mut decoder, mut buffer) = (self.encoding.new_decoder(), vec![0; CHUNK]);
+        let (line, mut ends, mut invalid) = (Budget::record(MAX_ROW_BYTES), [0, 0], None);
+        let mut is_first = true;
         loop {
-            let read = from.read(&mut buffer[kept..]).map_err(failed)?;
-            let new = &buffer[kept..kept + read];
-            if std::mem::take(&mut first) {
-                if let Some(encoding) = wide(new) {
-                    // Lines are not counted here, and the file's length is an upper bound.
-                    let lines = std::fs::metadata(path).map_err(failed)?.len();
-                    return Ok(Text { compression, returns: true, encoding, quotes: true, lines });
-                }
-                let plain = is_table && compression == Compression::None && !new.contains(&b'"');
-                if plain && estimated_values(path, new).map_err(failed)? > MAX_VALUES / 8 * 9 {
-                    return Err(TableError::too_large(path));
-                }
+            let input = from.fill_buf().map_err(failed)?;
+            let is_last = input.is_empty();
+            let (result, read, written) =
+                decoder.decode_to_utf8_without_replacement(input, &mut buffer, is_last);
+            let is_malformed = matches!(result, DecoderResult::Malformed(..));
+            if buffer[..written].contains(&0)
+                || is_first && is_malformed && self.encoding == UTF_8 && input.contains(&0)
+            {
+                return Err(TableError::file(path, not_text(input, is_table)));
             }
-            if new.contains(&0) {
-                return Err(TableError::file(
-                    path,
-                    match is_table {
-                        true => "this is neither text nor a workbook: save the table as CSV",
-                        false => "this is not a text file",
-                    },
-                ));
-            }
-            quotes |= new.contains(&b'"');
+            from.consume(read);
+            let new = &buffer[..written];
+            self.quotes |= new.contains(&b'"');
+            let is_plain =
+                is_table && self.compression == Compression::None && !self.quotes && self.encoding == UTF_8;
+            let is_huge = std::mem::take(&mut is_first)
+                && is_plain
+                && !is_malformed
+                && estimated_values(path, new).map_err(failed)? > MAX_VALUES / 8 * 9;
             let found = [b'\n', b'\r'].map(|end| count(new, end));
             ends = [ends[0] + found[0], ends[1] + found[1]];
-            if is_table && ends[0].max(ends[1]) > MAX_VALUES {
+            (self.lines, self.returns) = (ends[0].max(ends[1]) + 1, ends[1] > 0);
+            if is_huge || is_table && self.lines > MAX_VALUES {
                 return Err(TableError::too_large(path));
             }
             match is_table && found == [0, 0] {
                 true => line.spend(read).map_err(failed)?,
                 false => line.renew(),
             }
-            if utf8 {
-                // A character may continue in the next chunk.
-                let all = kept + read;
-                let valid = Encoding::utf8_valid_up_to(&buffer[..all]);
-                kept = all - valid;
-                utf8 = kept <= 3 && (read > 0 || kept == 0);
-                buffer.copy_within(valid..all, 0);
-            }
-            if !utf8 {
-                kept = 0;
-            }
-            if read == 0 {
-                let encoding = if utf8 { UTF_8 } else { guess(path, compression).map_err(failed)? };
-                let lines = ends[0].max(ends[1]) + 1;
-                return Ok(Text { compression, returns: ends[1] > 0, encoding, quotes, lines });
+            invalid = invalid.or(is_malformed.then_some(self.lines));
+            if is_last || is_malformed && stops {
+                return Ok(invalid);
             }
         }
     }
@@ -257,30 +296,11 @@ fn count(bytes: &[u8], byte: u8) -> u64 {
     memchr::memchr_iter(byte, bytes).count() as u64
 }
 
-/// Detects UTF-16 by its byte-order mark or its zero bytes.
-fn wide(start: &[u8]) -> Option<&'static Encoding> {
-    if let Some((encoding, _)) = Encoding::for_bom(start) {
-        return (encoding != UTF_8).then_some(encoding);
-    }
-    let pairs = start[..start.len().min(4096)].as_chunks::<2>().0;
-    let zeros = |at: usize| pairs.iter().filter(|pair| pair[at] == 0).count() * 2 > pairs.len();
-    match (zeros(0), zeros(1)) {
-        (true, false) => Some(UTF_16BE),
-        (false, true) => Some(UTF_16LE),
-        _ => None,
-    }
-}
-
-/// The legacy code page that a text is most likely in.
-fn guess(path: &Path, compression: Compression) -> std::io::Result<&'static Encoding> {
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    let mut from = bytes(path, compression)?.take(GUESSED_FROM);
-    let mut buffer = vec![0; CHUNK];
-    loop {
-        let read = from.read(&mut buffer)?;
-        detector.feed(&buffer[..read], read == 0);
-        if read == 0 {
-            return Ok(detector.guess(None, Utf8Detection::Deny));
-        }
+/// The error for a file with zero bytes, such as these.
+fn not_text(bytes: &[u8], is_table: bool) -> String {
+    match wide(bytes) {
+        Some(encoding) => format!("it has zero bytes; if it is a text, give --encoding {}", encoding.name()),
+        None if is_table => "this is neither text nor a workbook: save the table as CSV".into(),
+        None => "this is not a text file".into(),
     }
 }

@@ -1,13 +1,11 @@
 //! The ten-record rule for numbers: which of a private column's values its statistics may depend on.
 
-use std::collections::HashMap;
-
 /// Nothing leaves a site that is about fewer records than this. A record is a row, or all rows of one group.
 pub const MIN_RECORDS: usize = 10;
 /// A value is an outlier if it is this many times as far from the median as that of the tenth farthest record.
 const OUTLYING: f32 = 4.0;
 
-/// Takes each value with its record, and returns the values without those that a mean or a standard deviation would give away. These are
+/// Takes each value with the number of its record, and returns the values without those that a mean or a standard deviation would give away. These are
 /// outliers, and the exceptions in a column that is constant in all but a few records. Nothing is left of too few records.
 pub(crate) fn without_outliers(values: &[(u32, f32)]) -> Vec<f32> {
     let mut kept: Vec<f32> = values.iter().map(|(_, value)| *value).collect();
@@ -15,17 +13,20 @@ pub(crate) fn without_outliers(values: &[(u32, f32)]) -> Vec<f32> {
         return kept;
     }
     let median = *kept.select_nth_unstable_by(values.len() / 2, f32::total_cmp).1;
-    let mut farthest = HashMap::new();
+    let mut distances =
+        vec![-1.0_f32; values.iter().map(|(record, _)| *record as usize + 1).max().unwrap_or(0)];
     for (record, value) in values {
-        let distance: &mut f32 = farthest.entry(*record).or_default();
-        *distance = distance.max((value - median).abs());
+        distances[*record as usize] = distances[*record as usize].max((value - median).abs());
     }
-    let mut distances: Vec<f32> = farthest.into_values().collect();
-    distances.sort_unstable_by(|a, b| b.total_cmp(a));
-    let limit = match distances.get(MIN_RECORDS - 1) {
+    distances.retain(|distance| *distance >= 0.0);
+    let records = distances.len();
+    let mut nth_farthest =
+        |nth: usize| *distances.select_nth_unstable_by_key(nth, |distance| !distance.to_bits()).1;
+    let limit = match (records >= MIN_RECORDS).then(|| nth_farthest(MIN_RECORDS - 1)) {
         None | Some(0.0) => 0.0,
         // In a short column, the tenth farthest record is close to the median.
-        Some(tenth) => OUTLYING * tenth.max(distances[distances.len() / 2]),
+        Some(tenth) if records / 2 < MIN_RECORDS => OUTLYING * tenth.max(nth_farthest(records / 2)),
+        Some(tenth) => OUTLYING * tenth,
     };
     let are_enough = distances.iter().filter(|distance| **distance <= limit).count() >= MIN_RECORDS;
     kept.retain(|value| are_enough && (value - median).abs() <= limit);

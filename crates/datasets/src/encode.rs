@@ -1,8 +1,10 @@
 //! Encodes rows as a model's numeric inputs, according to a schema.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::path::PathBuf;
 
+use driftless_compute::Expand;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{Bins, Gaps, Kind, Schema, Target};
 
@@ -10,64 +12,59 @@ use crate::categories::Categories;
 use crate::cell::Cell;
 use crate::content::MAX_VALUES;
 use crate::error::{CellError, TableError, some};
+use crate::inputs::Inputs;
 use crate::marks::Mark;
 use crate::matching;
+use crate::profile::Profile;
 use crate::reading::Reading;
 use crate::sheet::Sheet;
 
-/// Standardized inputs are clamped to this magnitude, so that one misplaced decimal point cannot ruin the shared
-/// model.
-pub const LIMIT: f32 = 10.0;
-
-/// An encoded table.
-#[derive(Debug, Default, PartialEq)]
+/// The rows of a table, with one value for each input column.
+#[derive(Debug)]
 pub struct Encoded {
-    /// (rows, inputs)
-    pub features: Vec<f32>,
+    pub(crate) values: Vec<f32>,
     /// One label per row: a class, or the bits of a standardized regression target.
     pub labels: Vec<u32>,
+    /// The group of each row, or nothing if the schema has no group column.
+    pub(crate) groups: Vec<Option<u64>>,
+    pub(crate) inputs: Inputs,
+    /// What the table holds.
+    pub profile: Profile,
 }
 
-/// Reads and encodes the rows of some files, which form one table.
+impl Encoded {
+    pub(crate) fn row(&self, at: usize) -> &[f32] {
+        &self.values[at * self.inputs.width()..][..self.inputs.width()]
+    }
+
+    /// The inputs of these rows, one row after the other.
+    #[must_use]
+    pub fn features(&self, rows: Range<usize>) -> Vec<f32> {
+        let mut features = Vec::new();
+        rows.for_each(|at| self.inputs.expand(self.row(at), &mut features));
+        features
+    }
+}
+
+/// Reads the rows of some files, which form one table, in one pass.
 ///
 /// # Errors
 /// Fails if a value does not fit the schema. The error names the file, line and column.
 pub fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Encoded, TableError> {
-    Ok(read_with_groups(paths, schema, reading)?.0)
-}
-
-/// Also returns the group of each row, or nothing if the schema has no group column.
-pub(crate) fn read_with_groups(
-    paths: &[PathBuf],
-    schema: &Schema,
-    reading: &Reading,
-) -> Result<(Encoded, Vec<Option<u64>>), TableError> {
-    if paths.is_empty() {
-        return Err(TableError::NoFiles);
-    }
-    let (mut encoded, mut groups) = (Encoded::default(), Vec::new());
-    for path in paths {
-        let sheet = Sheet::open(path, reading)?;
-        let inputs = schema.inputs();
-        let values = sheet.most_rows().saturating_mul(inputs as u64);
-        let encoder = Encoder::new(&sheet, schema)?;
-        encoder.needs_label()?;
-        // The number of rows is only an upper bound, so the table may fit even if this fails.
-        let _ = encoded.features.try_reserve_exact(values.min(MAX_VALUES) as usize);
-        sheet.rows(&mut |line, cells| {
-            let label = encoder.label(line, cells)?;
-            let whole = encoder.features(line, cells, &mut encoded.features)?;
-            match label {
-                Some(label) if whole => {
-                    encoded.labels.push(label);
-                    groups.extend(encoder.group_column.map(|_| encoder.group(cells)));
-                }
-                _ => encoded.features.truncate(encoded.labels.len() * inputs),
-            }
-            if encoded.features.len() as u64 > MAX_VALUES { Err(TableError::too_large(path)) } else { Ok(()) }
-        })?;
-    }
-    Ok((encoded, groups))
+    let first = paths.first().ok_or(TableError::NoFiles)?;
+    let (mut values, mut labels, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+    let has_groups = schema.group_column().is_some();
+    let profile = Profile::read_rows(paths, schema, reading, true, &mut |row| {
+        values.extend_from_slice(row.stored);
+        labels.push(match (row.label, &schema.label.holds) {
+            (Value::Number(number), Target::Value(scale)) => scale.apply(number).to_bits(),
+            (Value::Listed(class), _) => class,
+            _ => 0,
+        });
+        groups.extend(has_groups.then_some(row.group));
+        if values.len() as u64 > MAX_VALUES { Err(TableError::too_large(first)) } else { Ok(()) }
+    })?;
+    Ok(Encoded { values, labels, groups, inputs: Inputs::of(schema), profile })
 }
 
 /// The first 64 bits of a hash.
@@ -100,6 +97,7 @@ pub struct Encoder<'s> {
     marks: Vec<Mark>,
     categories: Vec<Categories>,
     classes: Categories,
+    inputs: Inputs,
 }
 
 impl<'s> Encoder<'s> {
@@ -128,6 +126,7 @@ impl<'s> Encoder<'s> {
             marks,
             categories: categories.collect(),
             classes,
+            inputs: Inputs::of(schema),
         })
     }
 
@@ -148,29 +147,39 @@ impl<'s> Encoder<'s> {
         if self.label.is_some() { Ok(()) } else { Err(TableError::file(self.sheet.path(), missing())) }
     }
 
-    /// Appends a row's inputs. Returns false if the row has missing values and must be dropped; `into` then holds a
-    /// partial row.
+    /// Appends a row's inputs. Returns false, and appends nothing, if the row has missing values and must be dropped.
     ///
     /// # Errors
     /// Fails if a cell does not fit its column's type.
     pub fn features(&self, line: u64, cells: &[Cell<'_>], into: &mut Vec<f32>) -> Result<bool, TableError> {
+        let (mut values, mut stored) = (Vec::new(), Vec::new());
+        let is_whole = self.values(line, cells, &mut values, &mut stored)?;
+        if is_whole {
+            self.inputs.expand(&stored, into);
+        }
+        Ok(is_whole)
+    }
+
+    /// Replaces `values` by those of the schema's columns, and `stored` by what [`Inputs`] takes. Returns false if the row must be dropped.
+    pub(crate) fn values(
+        &self,
+        line: u64,
+        cells: &[Cell<'_>],
+        values: &mut Vec<Value>,
+        stored: &mut Vec<f32>,
+    ) -> Result<bool, TableError> {
+        values.clear();
+        stored.clear();
         for (at, column) in self.schema.columns.iter().enumerate() {
-            let one_hot = |found: Option<u32>| {
-                (0..column.holds.inputs() as u32).map(move |one| f32::from(u8::from(Some(one) == found)))
-            };
-            match (self.value(at, line, cells)?, &column.holds) {
-                (_, Kind::Group | Kind::Ignored) => {}
-                (Value::Number(number), kind) => {
-                    into.extend(kind.scale().map(|scale| scale.apply(number).clamp(-LIMIT, LIMIT)));
-                    into.extend(
-                        kind.ramps().map(|(bin, offset)| bin.apply(number).clamp(-1.0, 1.0) + offset),
-                    );
-                }
-                (Value::Listed(found), _) => into.extend(one_hot(Some(found))),
-                (Value::Unlisted, _) => into.extend(one_hot(self.categories[at].other)),
-                _ if self.schema.gaps == Gaps::Dropped => return Ok(false),
-                _ => into.extend(one_hot(None)),
-            }
+            values.push(self.value(at, line, cells)?);
+            stored.push(match values[at] {
+                _ if matches!(column.holds, Kind::Group | Kind::Ignored) => continue,
+                Value::Number(number) => number,
+                Value::Listed(found) => found as f32,
+                Value::Unlisted => self.categories[at].other.map_or(f32::NAN, |other| other as f32),
+                Value::Missing if self.schema.gaps == Gaps::Dropped => return Ok(false),
+                Value::Missing => f32::NAN,
+            });
         }
         Ok(true)
     }
@@ -180,6 +189,11 @@ impl<'s> Encoder<'s> {
         let column = &self.schema.columns[at];
         let Some(position) = self.positions[at] else { return Ok(Value::Missing) };
         let (cell, mark, name) = (&cells[position], self.marks[position], &column.name);
+        if let Kind::Number(_) | Kind::Binned(Bins { date: false, .. }) = column.holds
+            && let Some(number) = mark.plain_number(cell)
+        {
+            return Ok(Value::Number(number));
+        }
         let value = match &column.holds {
             Kind::Group | Kind::Ignored => return Ok(Value::Missing),
             Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) if cell.is_blank() => Ok(Value::Missing),
@@ -202,18 +216,6 @@ impl<'s> Encoder<'s> {
             value => value,
         };
         value.map_err(|error| TableError::cell(self.sheet.path(), line, error))
-    }
-
-    /// A row's label in the engine's encoding, if it has one.
-    ///
-    /// # Errors
-    /// Fails for an unknown class, or a regression target that is not a number.
-    pub(crate) fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
-        Ok(match (self.label_value(line, cells)?, &self.schema.label.holds) {
-            (Value::Number(number), Target::Value(scale)) => Some(scale.apply(number).to_bits()),
-            (Value::Listed(class), _) => Some(class),
-            _ => None,
-        })
     }
 
     pub(crate) fn label_value(&self, line: u64, cells: &[Cell<'_>]) -> Result<Value, TableError> {
@@ -270,7 +272,7 @@ pub(crate) fn group_of(cell: &Cell<'_>, mark: Mark) -> Option<u64> {
 
 fn number(cell: &Cell<'_>, mark: Mark, name: &str) -> Result<Value, CellError> {
     let none = || CellError::Number { column: name.to_owned(), text: cell.to_text() };
-    mark.number(cell, name)?.map(Value::Number).ok_or_else(none)
+    mark.number(cell, name)?.or_else(|| mark.limit(cell)).map(Value::Number).ok_or_else(none)
 }
 
 pub(crate) fn category(categories: &Categories, cell: &Cell<'_>, mark: Mark) -> Value {

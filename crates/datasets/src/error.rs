@@ -48,6 +48,9 @@ pub enum TableError {
         #[source]
         error: Box<CellError>,
     },
+    /// The table's values cannot be meant as the schema reads them.
+    #[error("{0}")]
+    Mismatch(String),
     /// The inferred schema is invalid.
     #[error(transparent)]
     Schema(#[from] ManifestError),
@@ -83,11 +86,7 @@ pub enum CellError {
     #[error("the line holds only {0:?}, in the middle of the table: delete that line")]
     Alone(String),
     /// A cell of a numeric column is not a number.
-    #[error("{column} is {text:?}, which is not a number{hint}", hint = if text.starts_with(['<', '>']) {
-        ": replace it by the number that it should count as"
-    } else {
-        ""
-    })]
+    #[error("{column} is {text:?}, which is not a number: {}", remedy(column, text))]
     Number {
         /// The column.
         column: String,
@@ -96,8 +95,9 @@ pub enum CellError {
     },
     /// A column has both numbers and words.
     #[error(
-        "{column} is {text:?}, which is not a number: replace it by the number that it should count as. If the column holds codes, \
-         name it with --categorical; to leave it out, name it with --ignore"
+        "{column} is {text:?}, which is not a number: {}. If the column holds codes, name it with --categorical; to leave it out, \
+         name it with --ignore",
+        remedy(column, text)
     )]
     Mixed {
         /// The column.
@@ -166,6 +166,11 @@ pub enum CellError {
         /// The column.
         column: String,
     },
+}
+
+fn remedy(column: &str, text: &str) -> String {
+    let mapping = shlex::try_quote(&format!("{column}:{text}=")).unwrap_or_default().into_owned();
+    format!("--map {mapping} reads it as missing, and with a number after the = as that number")
 }
 
 impl TableError {

@@ -39,7 +39,7 @@ pub fn datasets(data: &[u8]) {
     let suffix = if data.first().is_some_and(u8::is_ascii_alphabetic) { ".csv" } else { ".jsonl" };
     let file = tempfile::NamedTempFile::with_suffix(suffix).expect("a temporary file");
     std::fs::write(&file, data).expect("a temporary file");
-    let Ok(source) = Source::open(file.path()) else { return };
+    let Ok(source) = Source::open(file.path(), Default::default()) else { return };
     let _ = source.read(&[], &mut Contents::default(), &mut |example| {
         if let Example::Conversation(text) = example {
             assert!(text.starts_with('{') && text.contains("\"messages\":["), "{text}");

@@ -79,7 +79,18 @@ impl Sample {
             let text = row.iter().flatten().next().is_some_and(|first| !first.is_value);
             text && (filled == 1 || 2 * filled < width)
         };
-        let titles = self.rows.iter().take_while(|(_, row)| title(row)).count();
+        let is_comment = |row: &[Option<Seen>]| {
+            dialect == Dialect::Strict && row[0].as_ref().is_some_and(|cell| cell.text.starts_with('#'))
+        };
+        let comments = self.rows.iter().take_while(|(_, row)| title(row) || is_comment(row)).count();
+        let has_header = self.rows[comments..]
+            .split_first()
+            .is_some_and(|((_, first), rest)| names(first, rest, width, dialect).is_some());
+        // Otherwise the header itself may begin with #, as NumPy writes it.
+        let titles = match self.rows[..comments].last() {
+            Some((_, last)) if !has_header && !title(last) => comments - 1,
+            _ => comments,
+        };
         let above = titles.checked_sub(1).map_or(0, |last| self.rows[last].0);
         let (line, first) = self.rows.get(titles)?;
         match names(first, &self.rows[titles + 1..], width, dialect) {
@@ -126,7 +137,7 @@ fn names(
     let recurring = first.iter().enumerate().filter(|cell| again(*cell)).count();
     let is_header = match dialect {
         Dialect::Rules5 => distinct && recurring == 0,
-        Dialect::Rules6 => {
+        Dialect::Rules6 | Dialect::Strict => {
             (distinct && 3 * recurring <= filled.len()) || first.iter().enumerate().any(heads_values)
         }
     };

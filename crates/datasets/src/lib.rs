@@ -18,7 +18,7 @@
 //! assert_eq!(schema.label.name, "outcome");
 //! let table = read(&files, &schema, &Reading::default())?;
 //! assert_eq!(table.labels, [0, 1, 0, 1]);
-//! assert_eq!(table.features.len(), 4 * 2);
+//! assert_eq!(table.features(0..4).len(), 4 * 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -27,18 +27,19 @@
 //! | Module | Job |
 //! |---|---|
 //! | `sheet`, `header` | a file's columns and rows, and its header |
-//! | `content`, `lines` | detection of format, compression and encoding |
+//! | `content`, `decoding`, `lines` | detection of format and compression, and decoding of text |
+//! | `repeating_forms` | the rows of REDCap's repeating forms |
 //! | `limits` | bounds on line lengths and decompressed sizes |
 //! | `delimited`, `sparse`, `workbook`, `columnar` | CSV, LIBSVM, spreadsheets and Parquet |
 //! | `cell`, `number`, `date`, `spelling`, `marks` | parsing of cells, and each column's number and date conventions |
 //! | `datasets` | the files, records and formats of a language model's dataset |
 //! | `preparation` | what a session stores of such a dataset: plain text, token files or shards |
-//! | `survey`, `describe` | column statistics and schema inference |
+//! | `survey`, `moments`, `describe` | column statistics and schema inference |
 //! | `disclosure` | the values that the statistics of a private column may depend on |
 //! | `bins`, `summary` | the bins of numeric columns, and the schema of several sites |
-//! | `matching`, `categories`, `encode` | matching a file to a schema, and encoding its rows |
+//! | `matching`, `categories`, `encode`, `inputs` | matching a file to a schema, and encoding its rows |
 //! | `reading` | the differences between the rules of sessions, and a site's own names and values |
-//! | `profile` | what a site is told about its table |
+//! | `profile`, `mismatch`, `missing_codes` | what a site is told about its table, and what is refused |
 //! | `split` | training and validation rows |
 
 mod bins;
@@ -48,6 +49,7 @@ mod columnar;
 mod content;
 pub mod datasets;
 mod date;
+mod decoding;
 mod delimited;
 mod describe;
 mod disclosure;
@@ -56,15 +58,20 @@ mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod header;
+mod inputs;
 mod limits;
 mod lines;
 mod marks;
 mod matching;
+mod mismatch;
+mod missing_codes;
+mod moments;
 mod number;
 mod onnx;
 pub mod preparation;
 mod profile;
 mod reading;
+mod repeating_forms;
 mod shared_table;
 mod sheet;
 mod sparse;
@@ -77,18 +84,20 @@ mod tests;
 pub mod texts;
 mod workbook;
 
-pub use bins::{add_bins, quantiles};
+pub use bins::add_bins_at;
 pub use cell::Cell;
 pub use content::{is_idx, looks_like_table};
+pub use decoding::TextEncoding;
 pub use describe::{Described, LeftOut, Scaling, SchemaOptions, describe};
 pub use disclosure::MIN_RECORDS;
-pub use encode::{Encoded, Encoder, LIMIT, read};
+pub use encode::{Encoded, Encoder, read};
 pub use error::{CellError, Place, TableError};
+pub use inputs::LIMIT;
 pub use onnx::{Layer, onnx, output_name};
 pub use profile::{Profile, column_values};
 pub use reading::{Dialect, Reading};
 pub use shared_table::write_shared;
 pub use sheet::{Sheet, TakeRow};
 pub use spelling::key as name_key;
-pub use split::{Repeats, Split, split};
+pub use split::{Repeats, split};
 pub use summary::{Summary, merge};

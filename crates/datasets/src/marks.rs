@@ -10,6 +10,8 @@ use crate::reading::Dialect;
 use crate::sheet::{Sheet, Stop};
 use crate::spelling;
 
+/// From here on, different integers may be the same f32.
+pub(crate) const EXACT_INTEGERS: f32 = 16_777_216.0;
 /// The number of rows that are inspected for dates.
 const SAMPLE: usize = 200;
 
@@ -61,7 +63,7 @@ impl Said {
             Evidence::Only(Decimal::Comma) => self.comma = true,
             Evidence::None | Evidence::Unsure => {}
         }
-        if let Some((sign, digits)) = number::amount(text).filter(|_| dialect == Dialect::Rules6) {
+        if let Some((sign, digits)) = number::amount(text).filter(|_| dialect != Dialect::Rules5) {
             self.currency = if self.currency.allows(sign) { Currency::One(sign) } else { Currency::Mixed };
             if let Evidence::Only(decimal) = number::evidence(&digits) {
                 self.of_amounts.get_or_insert(decimal);
@@ -100,7 +102,7 @@ impl Said {
 
 /// A date without its time zone, and the days by which that zone is ahead of UTC.
 fn local_time(text: &str, dialect: Dialect) -> (&str, f64) {
-    if dialect == Dialect::Rules6 { date::without_zone(text) } else { (text, 0.0) }
+    if dialect != Dialect::Rules5 { date::without_zone(text) } else { (text, 0.0) }
 }
 
 impl Mark {
@@ -154,12 +156,34 @@ impl Mark {
     /// The number or the amount of money in a cell, if there is one; true is 1.
     pub(crate) fn number(self, cell: &Cell<'_>, column: &str) -> Result<Option<f32>, CellError> {
         match (self.bare_number(cell, column)?, cell) {
-            (None, Cell::Text(text)) if self.dialect == Dialect::Rules6 => {
+            (None, Cell::Text(text)) if self.dialect != Dialect::Rules5 => {
                 let amount = number::amount(text).filter(|(sign, _)| self.currency.allows(*sign));
                 amount.map_or(Ok(None), |(_, digits)| self.bare_number(&Cell::Text(&digits), column))
             }
             (number, _) => Ok(number),
         }
+    }
+
+    /// The limit in a cell such as `> 89` or `<0.5`, which laboratories and anonymized files write in place of a measurement.
+    pub(crate) fn limit(self, cell: &Cell<'_>) -> Option<f32> {
+        let Cell::Text(text) = cell else { return None };
+        let limit = text.strip_prefix(['<', '>', '≤', '≥'])?.trim_start_matches('=').trim_start();
+        self.number(&Cell::Text(limit), "").ok()?
+    }
+
+    /// The number in a cell that has nothing else, if an f32 tells it apart from all other codes.
+    pub(crate) fn plain_number(self, cell: &Cell<'_>) -> Option<f32> {
+        let number = match cell {
+            Cell::Number(number) => *number as f32,
+            Cell::Text(text)
+                if self.decimal == Some(Decimal::Point)
+                    && !matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) =>
+            {
+                number::plain(text)?
+            }
+            _ => return None,
+        };
+        (number.abs() < EXACT_INTEGERS).then_some(number)
     }
 
     fn bare_number(self, cell: &Cell<'_>, column: &str) -> Result<Option<f32>, CellError> {
@@ -183,7 +207,7 @@ impl Mark {
             return Err(CellError::TwoNumbers { column: column.into(), text: text.into(), readings });
         }
         let number = number::number(text, self.decimal.unwrap_or(Decimal::Point));
-        Ok(match self.dialect == Dialect::Rules6 && text.ends_with(['%', '\u{ff05}']) {
+        Ok(match self.dialect != Dialect::Rules5 && text.ends_with(['%', '\u{ff05}']) {
             // Moving the decimal point gives exactly the fraction that a spreadsheet stores.
             true => number.and_then(|percent| format!("{percent}e-2").parse().ok()),
             false => number,
@@ -197,6 +221,14 @@ impl Mark {
             (Cell::Text(text), _) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
                 let digits = text.trim_start_matches('0');
                 (if digits.is_empty() { "0" } else { digits }.to_owned(), (*text).to_owned())
+            }
+            // pandas writes integers this way if their column has missing values.
+            (Cell::Text(text), Ok(Some(number)))
+                if number >= EXACT_INTEGERS
+                    && self.dialect == Dialect::Strict
+                    && let Some(digits) = text.strip_suffix(".0") =>
+            {
+                self.code(&Cell::Text(digits))
             }
             (Cell::Number(number), _) if number.fract() == 0.0 => same(number.to_string()),
             (Cell::Text(text), Ok(Some(number))) if truth(text).is_some() => {

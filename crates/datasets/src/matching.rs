@@ -87,7 +87,7 @@ fn number_of(name: &str) -> Option<usize> {
 
 /// Matches a file to a schema whose creator's table had its `columns` and `label` at these indices.
 fn by_position(sheet: &Sheet, columns: &[usize], label: Option<usize>) -> Result<Positions, TableError> {
-    let is_exact = sheet.dialect == Dialect::Rules6 && !sheet.is_sparse();
+    let is_exact = sheet.dialect != Dialect::Rules5 && !sheet.is_sparse();
     let label = label.filter(|_| is_exact);
     // Indices among the columns other than the label.
     let columns: Vec<usize> =
@@ -118,7 +118,7 @@ pub(crate) fn same_columns(first: &Sheet, other: &Sheet) -> Result<Vec<usize>, T
     let position = |name: &String| match first.has_header() && other.has_header() {
         true => find(other, name),
         false
-            if other.dialect == Dialect::Rules6
+            if other.dialect != Dialect::Rules5
                 && !other.is_sparse()
                 && other.names().len() != first.names().len() =>
         {

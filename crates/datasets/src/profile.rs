@@ -1,33 +1,30 @@
 //! Compares a site's table with the session's schema, and counts what is dropped, filled or unknown. The result stays at the site.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Scale, Schema, Target};
 
-use crate::cell::Cell;
 use crate::encode::{Encoder, Value, short_hash};
 use crate::error::{TableError, count, some};
+use crate::mismatch::{FEWEST, has_other_unit, unlike};
+use crate::missing_codes::MissingCodes;
+use crate::moments::Moments;
 use crate::reading::Reading;
 use crate::sheet::Sheet;
-use crate::survey::Moments;
 
-/// The fewest values from which a column is judged.
-const FEWEST: u64 = 10;
 /// The most unlisted categories of a column that are counted.
 const COUNTED: usize = 1024;
 
 /// What a table holds, in terms of a schema.
 #[derive(Debug)]
-pub struct Profile<'s> {
-    schema: &'s Schema,
+pub struct Profile {
+    schema: Schema,
     /// The rows that are used.
     pub rows: u64,
     /// The groups, and the rows that have none.
     pub records: u64,
     ungrouped: u64,
-    /// The number of rows of each group.
-    groups: HashMap<u64, u64>,
     columns: Vec<Tally>,
     label: Tally,
     skipped: Skipped,
@@ -46,6 +43,9 @@ struct Skipped {
 struct Tally {
     missing: u64,
     numbers: Moments,
+    /// The numbers that are over one scale from the centre. A few outliers move the mean, but not this count.
+    far: u64,
+    missing_codes: MissingCodes,
     listed: Vec<u64>,
     unlisted: u64,
     first_unlisted: Option<String>,
@@ -54,10 +54,15 @@ struct Tally {
 }
 
 impl Tally {
-    fn add(&mut self, value: Value, text: impl FnOnce() -> String) {
+    fn add(&mut self, value: Value, scale: Option<Scale>, text: impl FnOnce() -> String) {
         match value {
             Value::Missing => self.missing += 1,
-            Value::Number(number) => self.numbers.add(number),
+            Value::Number(number) => {
+                self.numbers.add(number);
+                self.far +=
+                    u64::from(scale.is_some_and(|scale| (number - scale.middle).abs() > scale.spread));
+                self.missing_codes.add(number);
+            }
             Value::Listed(at) => {
                 self.listed.resize(self.listed.len().max(at as usize + 1), 0);
                 self.listed[at as usize] += 1;
@@ -75,11 +80,13 @@ impl Tally {
 }
 
 /// A row that is used.
-struct Row<'r> {
+pub(crate) struct Row<'r> {
     /// By the schema's columns.
     values: &'r [Value],
-    label: Value,
-    group: Option<u64>,
+    /// By its input columns.
+    pub stored: &'r [f32],
+    pub label: Value,
+    pub group: Option<u64>,
     text: &'r dyn Fn(usize) -> String,
 }
 
@@ -89,33 +96,26 @@ fn each_row(
     schema: &Schema,
     reading: &Reading,
     needs_label: bool,
-    with: &mut dyn FnMut(Row<'_>),
+    with: &mut dyn FnMut(Row<'_>) -> Result<(), TableError>,
 ) -> Result<Skipped, TableError> {
-    let (mut skipped, mut values) = (Skipped::default(), Vec::new());
+    let (mut skipped, mut values, mut stored) = (Skipped::default(), Vec::new(), Vec::new());
     for path in paths {
         let sheet = Sheet::open(path, reading)?;
         let encoder = Encoder::new(&sheet, schema)?;
         needs_label.then(|| encoder.needs_label()).transpose()?;
         let last = sheet.scan(&mut |line, cells| {
             let label = if needs_label { encoder.label_value(line, cells)? } else { Value::Unlisted };
-            values.clear();
-            for (at, column) in schema.columns.iter().enumerate() {
-                values.push(encoder.value(at, line, cells)?);
-                if schema.gaps == Gaps::Dropped && values[at] == Value::Missing && column.holds.inputs() > 0 {
-                    skipped.rows += 1;
-                    return Ok(());
-                }
+            if !encoder.values(line, cells, &mut values, &mut stored)? || label == Value::Missing {
+                skipped.rows += 1;
+                return Ok(());
             }
-            match label {
-                Value::Missing => skipped.rows += 1,
-                _ => with(Row {
-                    values: &values,
-                    label,
-                    group: encoder.group(cells),
-                    text: &|at| encoder.text(at, cells),
-                }),
-            }
-            Ok(())
+            Ok(with(Row {
+                values: &values,
+                stored: &stored,
+                label,
+                group: encoder.group(cells),
+                text: &|at| encoder.text(at, cells),
+            })?)
         })?;
         let last = last.map(|line| format!("skipped line {line}, which looks like a total or a note"));
         skipped.columns = encoder.unused().cloned().collect();
@@ -169,53 +169,90 @@ pub fn column_values(
                 }
             }
         }
+        Ok(())
     })?;
     columns.iter_mut().for_each(|column| column.retain(|value| !value.is_nan()));
     Ok(columns)
 }
 
-impl<'s> Profile<'s> {
+impl Profile {
     /// Reads all rows. Rows to predict need no label.
     ///
     /// # Errors
     /// Fails if a value does not fit the schema.
     pub fn read(
         paths: &[PathBuf],
-        schema: &'s Schema,
+        schema: &Schema,
         reading: &Reading,
         needs_label: bool,
-    ) -> Result<Profile<'s>, TableError> {
+    ) -> Result<Profile, TableError> {
+        Profile::read_rows(paths, schema, reading, needs_label, &mut |_| Ok(()))
+    }
+
+    /// Also passes each row that is used to `with`.
+    pub(crate) fn read_rows(
+        paths: &[PathBuf],
+        schema: &Schema,
+        reading: &Reading,
+        needs_label: bool,
+        with: &mut dyn FnMut(Row<'_>) -> Result<(), TableError>,
+    ) -> Result<Profile, TableError> {
         let (mut columns, mut label) = (vec![Tally::default(); schema.columns.len()], Tally::default());
-        let (mut rows, mut ungrouped, mut groups) = (0, 0, HashMap::new());
+        let (mut rows, mut ungrouped, mut groups) = (0, 0, HashSet::new());
+        let label_scale = if let Target::Value(scale) = schema.label.holds { Some(scale) } else { None };
         let skipped = each_row(paths, schema, reading, needs_label, &mut |row| {
-            if let Some(group) = row.group {
-                *groups.entry(group).or_default() += 1;
-            }
+            groups.extend(row.group);
             (rows, ungrouped) = (rows + 1, ungrouped + u64::from(row.group.is_none()));
-            label.add(row.label, String::new);
-            columns
-                .iter_mut()
-                .zip(row.values)
-                .enumerate()
-                .for_each(|(at, (tally, value))| tally.add(*value, || (row.text)(at)));
+            label.add(row.label, label_scale, String::new);
+            columns.iter_mut().zip(row.values).enumerate().for_each(|(at, (tally, value))| {
+                tally.add(*value, schema.columns[at].holds.scale(), || (row.text)(at))
+            });
+            with(row)
         })?;
         Ok(Profile {
-            schema,
+            schema: schema.clone(),
             rows,
             records: groups.len() as u64 + ungrouped,
             ungrouped,
-            groups,
             columns,
             label,
             skipped,
         })
     }
 
-    /// The number of records among the first validation `rows` of a session with this seed, which must have that many. It is a lower
-    /// bound if some rows have no group.
-    #[must_use]
-    pub fn records_in_validation_rows(&self, seed: [u8; 32], rows: u64) -> u64 {
-        crate::split::records_in_validation_rows(&self.groups, seed, rows)
+    /// Checks that the numbers can be what the schema means by them.
+    ///
+    /// # Errors
+    /// Fails if a column has a code for missing values, or is plainly in another unit.
+    pub fn check_values(&self) -> Result<(), TableError> {
+        let label = if let Target::Value(scale) = self.schema.label.holds {
+            Some((&self.schema.label.name, scale, &self.label))
+        } else {
+            None
+        };
+        let numeric = self
+            .inputs()
+            .filter(|(_, kind, _)| !kind.is_date())
+            .filter_map(|(name, kind, tally)| Some((name, kind.scale()?, tally)));
+        let refusal = |(name, scale, tally): (&String, Scale, &Tally)| {
+            let unit = || {
+                Some(format!(
+                    "{name} {}",
+                    unlike(&tally.numbers, &scale, false).filter(
+                        |_| 2 * tally.far > tally.numbers.count && has_other_unit(&tally.numbers, scale)
+                    )?
+                ))
+            };
+            tally.missing_codes.refusal(name, tally.numbers.count).or_else(unit)
+        };
+        let reasons: Vec<String> = label.into_iter().chain(numeric).filter_map(refusal).take(8).collect();
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        Err(TableError::Mismatch(format!(
+            "{}. To use the values as they are, give --accept-values",
+            reasons.join(". ")
+        )))
     }
 
     fn inputs(&self) -> impl Iterator<Item = (&String, &Kind, &Tally)> {
@@ -296,7 +333,7 @@ impl<'s> Profile<'s> {
     /// # Errors
     /// Fails if the schema has a group column, and a row has no value in it. The error names this `path`.
     pub fn check_groups(&self, path: &Path) -> Result<(), TableError> {
-        crate::split::check_groups(path, self.schema, self.ungrouped)
+        crate::split::check_groups(path, &self.schema, self.ungrouped)
     }
 
     /// The frequency of each class, rounded to two digits. No class counts as having fewer than ten rows.
@@ -375,30 +412,5 @@ impl<'s> Profile<'s> {
                 100.0 * share
             )
         })
-    }
-}
-
-/// How a column's numbers differ from the session's, if they are far off.
-fn unlike(numbers: &Moments, scale: &Scale, is_date: bool) -> Option<String> {
-    let spread = f64::from(scale.spread);
-    let (shift, ratio) =
-        ((numbers.mean() - f64::from(scale.middle)).abs() / spread, numbers.deviation() / spread);
-    let text = |value: f64| match is_date {
-        true => Cell::Date(value).to_text(),
-        false => format!("{value:.2e}").parse::<f64>().unwrap_or(value).to_string(),
-    };
-    let (own, session) = (text(numbers.mean()), text(scale.middle.into()));
-    match numbers.least == numbers.most {
-        _ if numbers.count < FEWEST => None,
-        true => (shift > 0.3).then(|| {
-            format!("is {own} in every row, but has a mean of {session} in the session. If it was not measured, leave its cells empty")
-        }),
-        false => (shift > 3.0 || ratio > 10.0 || (shift > 1.0 && ratio < 0.1)).then(|| {
-            format!(
-                "has a mean of {own} here, and of {session} in the session, with a standard deviation of {}. Check its unit, and \
-                 that the columns have not shifted",
-                scale.spread
-            )
-        }),
     }
 }

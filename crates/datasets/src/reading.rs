@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::manifest::Manifest;
 
+use crate::decoding::TextEncoding;
 use crate::spelling::key;
 
 /// How cells are interpreted. A session keeps the dialect of its rules, so that its samples never change.
@@ -13,8 +14,10 @@ pub enum Dialect {
     Rules5,
     /// Percentages are fractions, times are in UTC, `None` and `-` can be categories, and unknown categories are accepted.
     /// Hidden sheets and the index of pandas are skipped, and merged cells and all scalar types of Parquet are read.
-    #[default]
     Rules6,
+    /// The same with the extension [`strict_reading`](Manifest::strict_reading).
+    #[default]
+    Strict,
 }
 
 /// How a table's files are read.
@@ -22,6 +25,8 @@ pub enum Dialect {
 pub struct Reading {
     /// How cells are interpreted.
     pub dialect: Dialect,
+    /// The encoding of a text file, if the user has named it.
+    pub encoding: Option<TextEncoding>,
     /// The sheet of each workbook. By default it is the first that holds a table.
     pub sheet: Option<String>,
     /// The name in the session of each column that has another one in the files.
@@ -32,8 +37,13 @@ pub struct Reading {
 
 impl Reading {
     /// The default reading of sessions under rules 5, and of the simulator.
-    pub const RULES_5: Reading =
-        Reading { dialect: Dialect::Rules5, sheet: None, renamed: BTreeMap::new(), mapped: BTreeMap::new() };
+    pub const RULES_5: Reading = Reading {
+        dialect: Dialect::Rules5,
+        encoding: None,
+        sheet: None,
+        renamed: BTreeMap::new(),
+        mapped: BTreeMap::new(),
+    };
 
     /// Reads the value `own` as `value` in a column, which is given by either of its names.
     pub fn map_value(&mut self, column: &str, own: &str, value: &str) {
@@ -74,7 +84,11 @@ impl Reading {
     /// How a session reads files.
     #[must_use]
     pub fn of(manifest: &Manifest, sheet: Option<&str>) -> Reading {
-        let dialect = if manifest.features().normalized_cells { Dialect::Rules6 } else { Dialect::Rules5 };
+        let dialect = match (manifest.features().normalized_cells, manifest.strict_reading) {
+            (false, _) => Dialect::Rules5,
+            (true, false) => Dialect::Rules6,
+            (true, true) => Dialect::Strict,
+        };
         Reading { dialect, sheet: sheet.map(str::to_owned), ..Reading::default() }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::Schema;
 
-use crate::cell::Cell;
+use crate::cell::{Cell, Kept};
 use crate::columnar::Columnar;
 use crate::content::{Content, MAX_VALUES};
 use crate::delimited::Delimited;
@@ -13,6 +13,7 @@ use crate::error::{CellError, TableError, count};
 use crate::header::{self, Layout};
 use crate::marks::Mark;
 use crate::reading::{Dialect, Reading};
+use crate::repeating_forms::RepeatingForms;
 use crate::sparse::Sparse;
 use crate::spelling;
 use crate::workbook::Workbook;
@@ -89,7 +90,7 @@ impl Sheet {
     /// Fails if the file cannot be read or is not a table.
     pub fn open(path: &Path, reading: &Reading) -> Result<Sheet, TableError> {
         let dialect = reading.dialect;
-        let source = match Content::of(path)? {
+        let source = match Content::of(path, reading)? {
             Content::Parquet => Source::Columnar(Columnar::open(path)?, dialect),
             Content::Workbook => Source::Workbook(Workbook::open(path, reading)?),
             Content::Text(text) => match Sparse::open(path, text)? {
@@ -223,6 +224,11 @@ impl Sheet {
 
     /// Like [`Sheet::rows`], but `with` can stop early. Returns the last line if it was skipped as a note or a total.
     pub(crate) fn scan(&self, with: &mut Each<'_>) -> Result<Option<u64>, TableError> {
+        let Some(mut forms) = RepeatingForms::of(self) else { return self.scan_mapped(with) };
+        self.scan_mapped(&mut |line, cells| with(line, &forms.complete(cells)))
+    }
+
+    fn scan_mapped(&self, with: &mut Each<'_>) -> Result<Option<u64>, TableError> {
         if self.mapped.is_empty() {
             return self.scan_as_written(with);
         }
@@ -283,29 +289,5 @@ fn is_total(cells: &[Cell<'_>]) -> bool {
             NAMES.contains(&spelling::key(text).trim_end_matches(':'))
         }
         _ => false,
-    }
-}
-
-/// A cell that outlives its row.
-enum Kept {
-    Text(String),
-    Other(Cell<'static>),
-}
-
-impl Kept {
-    fn new(cell: &Cell<'_>) -> Kept {
-        match cell {
-            Cell::Text(text) => Kept::Text((*text).to_owned()),
-            Cell::Empty => Kept::Other(Cell::Empty),
-            Cell::Number(number) => Kept::Other(Cell::Number(*number)),
-            Cell::Date(days) => Kept::Other(Cell::Date(*days)),
-        }
-    }
-
-    fn cell(&self) -> Cell<'_> {
-        match self {
-            Kept::Text(text) => Cell::Text(text),
-            Kept::Other(cell) => *cell,
-        }
     }
 }

@@ -2,14 +2,14 @@
 //! or repeated.
 
 use std::collections::HashMap;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use driftless_compute::{Expand, RowShape, Table};
 use driftless_protocol::agreed::manifest::Schema;
 
-use crate::encode::{Encoded, read_with_groups, short_hash};
+use crate::encode::{Encoded, short_hash};
 use crate::error::{TableError, count};
-use crate::reading::Reading;
+use crate::reading::Dialect;
 
 /// One in this many records is for validation.
 const ONE_IN: u64 = 10;
@@ -25,44 +25,35 @@ pub enum Repeats {
     Apart,
 }
 
-/// A table with its training rows first.
-#[derive(Debug)]
-pub struct Split {
-    /// All rows.
-    pub rows: Encoded,
-    /// Where each record of the training rows ends. A record is a group, or a row that has none.
-    pub record_ends: Vec<u32>,
-}
-
-/// Reads and splits the files of a session with this seed.
+/// Splits the `rows` of a session with this seed. Errors name the `path`.
 ///
 /// # Errors
-/// Fails if a value does not fit the schema, or if the rows cannot be put on two sides.
+/// Fails if the rows cannot be put on two sides.
 pub fn split(
-    paths: &[PathBuf],
-    schema: &Schema,
-    reading: &Reading,
+    rows: Encoded,
+    path: &Path,
+    (schema, dialect): (&Schema, Dialect),
     seed: [u8; 32],
     repeats: Repeats,
-) -> Result<Split, TableError> {
-    let (table, groups) = read_with_groups(paths, schema, reading)?;
-    let (count, inputs) = (table.labels.len(), schema.inputs());
+) -> Result<Table, TableError> {
+    let count = rows.labels.len();
     if repeats == Repeats::Apart {
-        check_groups(&paths[0], schema, groups.iter().filter(|group| group.is_none()).count() as u64)?;
+        rows.profile.check_groups(path)?;
     }
-    let row = |at: usize| &table.features[at * inputs..(at + 1) * inputs];
-    let group = |at: usize| groups.get(at).copied().flatten();
-    let are_apart = repeats == Repeats::Apart || has_few_combinations(&table, schema);
-    let (mut seen, mut bytes) = (HashMap::new(), Vec::new());
+    let group = |at: usize| rows.groups.get(at).copied().flatten();
+    let are_apart = repeats == Repeats::Apart || has_few_combinations(&rows, dialect);
+    let (mut seen, mut bytes, mut inputs) = (HashMap::new(), Vec::new(), Vec::new());
     let mut hash = |at: usize| {
         if let Some(group) = group(at) {
-            return group_hash(seed, group);
+            return short_hash(&[&seed[..], &group.to_le_bytes()].concat());
         }
         bytes.clear();
         bytes.extend(seed);
         // Adding 0 turns -0 into 0.
-        row(at).iter().for_each(|value| bytes.extend_from_slice(&(value + 0.0).to_le_bytes()));
-        bytes.extend(table.labels[at].to_le_bytes());
+        compared(&rows, at, dialect, &mut inputs)
+            .iter()
+            .for_each(|value| bytes.extend_from_slice(&bits(value + 0.0).to_le_bytes()));
+        bytes.extend(rows.labels[at].to_le_bytes());
         if are_apart {
             let copy: &mut u32 = seen.entry(short_hash(&bytes)).or_default();
             *copy += 1;
@@ -78,40 +69,38 @@ pub fn split(
             let reason = format!(
                 "it has {count} usable rows; training and validation need two different rows or groups"
             );
-            return Err(TableError::file(&paths[0], reason));
+            return Err(TableError::file(path, reason));
         }
     };
     // A tiny table still gets a record on each side.
     let first_validated = FIRST_VALIDATED.clamp(lowest + 1, highest);
-    let training = &order[..order.partition_point(|(hash, _)| *hash < first_validated)];
-    let records = training.chunk_by(|one, next| one.0 == next.0 && group(one.1).is_some());
+    let training = order.partition_point(|(hash, _)| *hash < first_validated);
+    let records = order.chunk_by(|one, next| one.0 == next.0 && group(one.1).is_some());
     let record_ends = records.scan(0, |end, record| {
         *end += record.len() as u32;
         Some(*end)
     });
-    let mut features = Vec::with_capacity(table.features.len());
-    order.iter().for_each(|(_, at)| features.extend_from_slice(row(*at)));
-    let labels = order.iter().map(|(_, at)| table.labels[*at]).collect();
-    Ok(Split { record_ends: record_ends.collect(), rows: Encoded { features, labels } })
+    let record_ends = record_ends.collect();
+    let mut values = Vec::with_capacity(rows.values.len());
+    order.iter().for_each(|(_, at)| values.extend_from_slice(rows.row(*at)));
+    let labels = order.iter().map(|(_, at)| rows.labels[*at]).collect();
+    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
+    Ok(Table::of_records((values, Box::new(rows.inputs)), labels, (record_ends, training), shape, seed))
 }
 
-fn group_hash(seed: [u8; 32], group: u64) -> u64 {
-    short_hash(&[&seed[..], &group.to_le_bytes()].concat())
-}
-
-/// The fewest records among the first validation `rows`, given the number of rows of each group.
-pub(crate) fn records_in_validation_rows(groups: &HashMap<u64, u64>, seed: [u8; 32], rows: u64) -> u64 {
-    let mut order: Vec<(u64, u64)> =
-        groups.iter().map(|(group, size)| (group_hash(seed, *group), *size)).collect();
-    order.sort_unstable();
-    let first_validated = FIRST_VALIDATED.min(order.last().map_or(0, |(hash, _)| *hash));
-    let (mut records, mut left) = (0, rows);
-    for (_, size) in order.iter().filter(|(hash, _)| *hash >= first_validated) {
-        records += u64::from(left > 0);
-        left = left.saturating_sub(*size);
+/// What is compared of a row: its values, or in an earlier dialect its inputs, for which `buffer` is used.
+fn compared<'a>(rows: &'a Encoded, at: usize, dialect: Dialect, buffer: &'a mut Vec<f32>) -> &'a [f32] {
+    if dialect == Dialect::Strict {
+        return rows.row(at);
     }
-    // The rows that are left have no group.
-    records + left
+    buffer.clear();
+    rows.inputs.expand(rows.row(at), buffer);
+    buffer
+}
+
+/// The bits of a value, which are the same for every NaN on every machine.
+fn bits(value: f32) -> u32 {
+    if value.is_nan() { u32::MAX } else { value.to_bits() }
 }
 
 /// Record-level privacy protects a group only if all its rows are known to belong to it.
@@ -129,27 +118,34 @@ pub(crate) fn check_groups(path: &Path, schema: &Schema, ungrouped: u64) -> Resu
 
 /// Whether equal rows are to be expected by chance, as with a few yes-or-no columns. Keeping those together would take whole
 /// combinations out of the training set.
-fn has_few_combinations(table: &Encoded, schema: &Schema) -> bool {
-    let (inputs, rows) = (schema.inputs(), table.labels.len() as f64);
-    let counts = |range: Range<usize>| {
-        let mut counts: HashMap<Vec<u32>, f64> = HashMap::new();
-        for row in table.features.chunks(inputs) {
-            *counts.entry(row[range.clone()].iter().map(|value| value.to_bits()).collect()).or_default() +=
-                1.0;
-        }
-        counts
+fn has_few_combinations(rows: &Encoded, dialect: Dialect) -> bool {
+    let (count, mut buffer) = (rows.labels.len(), Vec::new());
+    let key = |values: &[f32]| {
+        values.iter().fold(0_u64, |key, value| {
+            (key.rotate_left(31) ^ u64::from(bits(*value))).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        })
+    };
+    let counts = |mut keys: Vec<u64>| {
+        keys.sort_unstable();
+        keys.chunk_by(u64::eq).map(|equal| equal.len() as f64).collect::<Vec<_>>()
     };
     // The chance that two rows are equal, if the columns are independent. Repeating the table does not change it.
-    let (mut chance, mut start) = (1.0, 0);
-    for end in schema.columns.iter().scan(0, |end, column| {
-        *end += column.holds.inputs();
-        Some(*end)
-    }) {
-        chance *= counts(start..end).values().map(|count| count * count).sum::<f64>() / (rows * rows);
-        start = end;
-        if chance * rows < 0.5 {
+    let mut chance = 1.0;
+    for column in 0..rows.inputs.width() {
+        let key_of = |at: usize| {
+            buffer.clear();
+            match dialect {
+                Dialect::Strict => buffer.push(rows.row(at)[column]),
+                _ => rows.inputs.expand_column(column, rows.row(at)[column], &mut buffer),
+            }
+            key(&buffer)
+        };
+        chance *= counts((0..count).map(key_of).collect()).iter().map(|rows| rows * rows).sum::<f64>()
+            / (count as f64 * count as f64);
+        if chance * (count as f64) < 0.5 {
             return false;
         }
     }
-    chance * counts(0..inputs).len() as f64 >= 0.5
+    chance * counts((0..count).map(|at| key(compared(rows, at, dialect, &mut buffer))).collect()).len() as f64
+        >= 0.5
 }

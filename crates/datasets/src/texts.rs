@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value};
 
 use crate::datasets::{Contents, Example, Files, Rejection, Source, Split};
+use crate::decoding::TextEncoding;
 use crate::error::TableError;
 
 /// How documents and chats are written to the plain text.
@@ -31,11 +32,12 @@ pub type ChatWriter<'a> = dyn Fn(&Map<String, Value>) -> Result<String, String> 
 pub fn plain(
     path: &Path,
     columns: &[String],
+    encoding: TextEncoding,
     forms: &Forms<'_>,
     folder: &Path,
     contents: &mut Contents,
 ) -> Result<PathBuf, TableError> {
-    if !path.is_dir() && columns.is_empty() && Source::open(path)?.is_plain() {
+    if !path.is_dir() && columns.is_empty() && Source::open(path, encoding)?.is_plain() {
         return Ok(path.to_owned());
     }
     let files = Files::of(path)?.read;
@@ -49,7 +51,7 @@ pub fn plain(
         is_ended: false,
     };
     for (file, _) in files.iter().filter(|(_, split)| *split == Split::Training) {
-        Source::open(file)?.read(columns, contents, &mut |example| out.add(example))?;
+        Source::open(file, encoding)?.read(columns, contents, &mut |example| out.add(example))?;
     }
     if out.has_chats.is_none() {
         return Err(TableError::file(path, "it contains no text"));
@@ -138,7 +140,7 @@ mod tests {
         let path = folder.path().join(name);
         std::fs::write(&path, bytes).unwrap();
         let into = tempfile::tempdir().unwrap();
-        let plain = plain(&path, &[], &FORMS, into.path(), &mut Contents::default())
+        let plain = plain(&path, &[], Default::default(), &FORMS, into.path(), &mut Contents::default())
             .map_err(|error| error.to_string())?;
         Ok(std::fs::read_to_string(plain).unwrap())
     }
@@ -208,7 +210,9 @@ mod tests {
         for (name, text) in [("c.txt", "three"), ("a.txt", "one"), ("b/1.txt", "two"), (".hidden", "no")] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        let plain = plain(folder.path(), &[], &FORMS, into.path(), &mut Contents::default()).unwrap();
+        let plain =
+            plain(folder.path(), &[], Default::default(), &FORMS, into.path(), &mut Contents::default())
+                .unwrap();
         assert_eq!(std::fs::read_to_string(plain).unwrap(), "one|two|three");
         for (bytes, what) in [
             (&b"%PDF-1.7"[..], "a PDF"),

@@ -28,8 +28,13 @@ pub use training::{LearningRates, adamw_of, optimizer_of};
 #[must_use]
 pub fn trained_shape_of(model: &Model) -> TrainedShape {
     let trained = TrainedShape::from(shape_of(model));
-    let Model::TokenRows(rows) = model else { return trained };
-    trained.with_token_rows(rows.tokens().map(|range| range.start as usize..range.end as usize))
+    match model {
+        Model::TokenRows(rows) => {
+            trained.with_token_rows(rows.tokens().map(|range| range.start as usize..range.end as usize))
+        }
+        Model::Ensemble(shape) => trained.with_members(shape.members.into()),
+        _ => trained,
+    }
 }
 
 /// Converts a manifest's model to the engine's shape. Token rows that are trained beside LoRA adapters are not part
@@ -71,6 +76,7 @@ pub fn shape_of(model: &Model) -> Shape {
             layers: usize::from(shape.layers),
             classes: shape.outputs as usize,
         }),
+        Model::Ensemble(shape) => shape_of(&Model::Dense(shape.whole())),
         Model::External(_) => Shape::Logistic(LogisticShape { inputs: 0, regularization: 0.0 }),
         Model::Logistic(shape) => Shape::Logistic(LogisticShape {
             inputs: shape.inputs as usize,

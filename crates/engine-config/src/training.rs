@@ -35,6 +35,8 @@ pub struct LearningRates {
     cosine: Schedule,
     cooldown: Option<f32>,
     factor: f32,
+    /// Whether the schedule is the outer step's, so that an update is the plain gradient.
+    is_outer: bool,
 }
 
 impl LearningRates {
@@ -43,7 +45,12 @@ impl LearningRates {
     pub fn of(manifest: &Manifest) -> LearningRates {
         let Training { learning_rate, warmup, final_share, .. } = manifest.training;
         let cosine = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
-        LearningRates { cosine, cooldown: manifest.cooldown, factor: 1.0 }
+        LearningRates {
+            cosine,
+            cooldown: manifest.cooldown,
+            factor: 1.0,
+            is_outer: manifest.method.sums_gradients(),
+        }
     }
 
     /// From now on, the rates are the manifest's times `factor`.
@@ -54,6 +61,9 @@ impl LearningRates {
     /// The learning rate at this share of the budget.
     #[must_use]
     pub fn learning_rate(&self, progress: f64) -> f32 {
+        if self.is_outer {
+            return 1.0;
+        }
         let Schedule { peak, warm_up, floor } = self.cosine;
         let rate = match self.cooldown {
             Some(cooldown) if progress >= f64::from(warm_up) => {
@@ -73,7 +83,7 @@ mod tests {
     #[test]
     fn with_a_cooldown_the_rate_stays_at_its_peak_and_then_falls_in_a_line() {
         let cosine = Schedule { peak: 2.0, warm_up: 0.5, floor: 0.25 };
-        let rates = LearningRates { cosine, cooldown: Some(0.5), factor: 1.0 };
+        let rates = LearningRates { cosine, cooldown: Some(0.5), factor: 1.0, is_outer: false };
         let found = [0.25, 0.5, 0.75, 0.875, 1.0, 3.0].map(|progress| rates.learning_rate(progress));
         assert_eq!(found, [1.0, 2.0, 2.0, 1.25, 0.5, 0.5]);
     }

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use driftless_compute::{Batch, Data, DataError, Shape};
+use driftless_compute::{Data, DataError, Shape};
 use driftless_engine_config::shape_of;
 use driftless_protocol::agreed::manifest::Preset;
 use driftless_protocol::method::ef21::step_size::Smoothness;
@@ -37,10 +37,7 @@ pub fn of_rows(preset: &Preset, data: &Data) -> Option<f32> {
         return None;
     }
     let count = usize::try_from(table.samples()).unwrap_or(usize::MAX);
-    let of = |rows: std::ops::Range<usize>| match table.rows(rows) {
-        Batch::Rows { features, .. } => logistic.smoothness(features),
-        Batch::Tokens(_) => 0.0,
-    };
+    let of = |rows: std::ops::Range<usize>| logistic.smoothness(&table.rows(rows).features);
     let run = gradient_rows(method, preset.training.batch).clamp(1, count);
     let each = (0..count / run).map(|index| of(index * run..(index + 1) * run)).collect();
     let gamma = Smoothness { whole: of(0..count), each }.weighted(alpha) as f32;

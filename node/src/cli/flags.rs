@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
+use driftless_datasets::TextEncoding;
 use driftless_protocol::agreed::manifest::{Gaps, Manifest};
 
 use crate::creation::source::pretrained::Pretrained;
@@ -86,7 +87,7 @@ pub(crate) struct PrivacyFlags {
     /// record one that follows from the number of columns].
     #[arg(help_heading = "Differential privacy", long, value_name = "NORM", requires = "privacy_budget")]
     pub privacy_clip: Option<f64>,
-    /// The delta of the budget. It should be below one over the number of records [default: 1e-5].
+    /// The delta of the budget. It must be below one over the number of records [default: 1e-5, or less from 100,000 rows on].
     #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget")]
     pub privacy_delta: Option<f64>,
     /// What the privacy budget protects [default: record, or that of a stored budget].
@@ -123,18 +124,22 @@ impl PrivacyFlags {
         Err(CommandError::Usage("--privacy-budget needs a session with --private. In this one every peer has the dataset, so noise would protect nothing".into()))
     }
 
-    /// The privacy budget, if differential privacy is enabled. One of the `folders` may hold it already, and then it keeps its unit.
-    pub(super) fn budget(&self, folders: impl IntoIterator<Item = SessionFolder>) -> Option<Budget> {
+    /// The privacy budget, if differential privacy is enabled. One of the `folders` may hold it already, and then it keeps its unit
+    /// and its delta. Otherwise the delta suits the rows of the `table`.
+    pub(super) fn budget(
+        &self,
+        folders: impl IntoIterator<Item = SessionFolder>,
+        table: (&[PathBuf], &TableSettings),
+    ) -> Option<Budget> {
+        let budget = self.privacy_budget?;
         // A ledger that cannot be read is reported when the budget is stored.
-        let stored =
-            || folders.into_iter().find_map(|folder| Some(Ledger::open(&folder).ok()??.budget().unit));
+        let stored = folders.into_iter().find_map(|folder| Some(Ledger::open(&folder).ok()??.budget()));
         let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
-        let delta = self.privacy_delta.unwrap_or(DEFAULT_DELTA);
-        let terms = Terms { noise, clip: clip.unwrap_or(1.0), budget: self.privacy_budget?, delta };
-        Some(Budget {
-            is_clip_open: clip.is_none(),
-            ..Budget::new(terms, privacy_unit.or_else(stored).unwrap_or(Unit::Record))
-        })
+        let unit = privacy_unit.or(stored.map(|stored| stored.unit)).unwrap_or(Unit::Record);
+        let usual = || if unit == Unit::Record { table.1.default_delta(table.0) } else { DEFAULT_DELTA };
+        let delta = self.privacy_delta.or(stored.map(|stored| stored.terms.delta)).unwrap_or_else(usual);
+        let terms = Terms { noise, clip: clip.unwrap_or(1.0), budget, delta };
+        Some(Budget { is_clip_open: clip.is_none(), ..Budget::new(terms, unit) })
     }
 }
 
@@ -152,6 +157,12 @@ pub(crate) struct TableFileFlags {
     /// Read a value of a column as the one that the session has for it, or as missing if VALUE is empty. This may be repeated.
     #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = mapping)]
     map: Vec<[String; 3]>,
+    /// The encoding of text files that have no byte order mark, such as windows-1252 [default: utf-8].
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    pub encoding: Option<TextEncoding>,
+    /// Use numbers as they are, even if they look like another unit or like a code for missing values.
+    #[arg(help_heading = "Tables", long)]
+    pub accept_values: bool,
 }
 
 /// Parses `--map`.
@@ -178,6 +189,8 @@ impl TableFileFlags {
             missing: self.missing.map(Into::into),
             renamed: self.rename.iter().cloned().collect(),
             mapped: self.map.clone(),
+            encoding: self.encoding,
+            accepts_values: self.accept_values,
         }
     }
 }

@@ -293,7 +293,7 @@ impl SessionTerms {
 
     fn aggregation(&self) -> String {
         match (self.secure_aggregation, self.rules) {
-            (false, _) => "off: other peers see each site's update".into(),
+            (false, _) => "off: other peers see each site's update. Masks need three sites, because two could each subtract their own".into(),
             (true, rules) if self.has_round_keys => {
                 format!(
                     "on, under rules {rules}; the creator can add keys of its own unless you use --expect-sites"

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use driftless_datasets::TextEncoding;
 use driftless_presets::NamedMethod;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_presets::settings::{ExpectedPeers, Requested, Start};
@@ -10,7 +11,8 @@ use driftless_protocol::agreed::manifest::{
     Admission, Data, DeadlineBounds, Manifest, ManifestError, Pacing, Preset, SiteSettings, Weight,
 };
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::method::MethodName;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{MethodName, masking};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::Circumstances;
 use driftless_protocol::{Hash, PeerKey};
@@ -33,6 +35,8 @@ pub(crate) struct Request {
     pub source: Source,
     /// The dataset's files.
     pub data: Vec<PathBuf>,
+    /// Their encoding, if that was given.
+    pub encoding: Option<TextEncoding>,
     /// The names on the Hub, with their commits, from which some of them were downloaded.
     pub hub_datasets: Vec<String>,
     /// What is held out of a language model's dataset, if that was given.
@@ -91,8 +95,10 @@ pub(crate) struct Sites {
     /// Whether each keeps its own dataset.
     pub are_private: bool,
     pub have_equal_weights: bool,
-    /// How many must join before training starts.
+    /// How many must take part.
     pub minimum: Option<u16>,
+    /// Whether secure aggregation is declined where it is the default.
+    pub declines_masks: bool,
 }
 
 /// The peer that creates a session.
@@ -113,6 +119,7 @@ impl Request {
             name: name.into(),
             source,
             data: Vec::new(),
+            encoding: None,
             hub_datasets: Vec::new(),
             validation: None,
             seed: None,
@@ -143,12 +150,14 @@ impl Request {
             Source::Script(script) => script.draft(self, seed, creator)?,
             Source::Preset(preset) => preset.draft(self, seed, creator)?,
         };
-        if let Some(members) =
-            self.sites.minimum.filter(|members| *members > draft.manifest.required_members())
-        {
-            draft.manifest.min_members = members;
-        }
         let manifest = &mut draft.manifest;
+        self.wait_for_sites(manifest);
+        if !matches!(self.source, Source::Manifest(_)) {
+            manifest.names_best = manifest.features().early_stopping;
+            if manifest.method.codec() == Some(Codec::Masked) {
+                (manifest.whole_rosters, manifest.max_contributors) = (true, masking::MOST as u16);
+            }
+        }
         manifest.set_owner(Some(creator.signer.key()));
         restrict_readers(manifest, !matches!(&self.source, Source::Manifest(file) if file.is_public()));
         manifest.seats = self.seats.or(manifest.seats);
@@ -169,6 +178,17 @@ impl Request {
             session: draft.sign(creator.signer)?,
             budget,
         })
+    }
+
+    /// Sets the number of members that the session needs. One site would otherwise use up a private session with an end.
+    fn wait_for_sites(&self, manifest: &mut Manifest) {
+        let is_open =
+            manifest.data.is_private() && !matches!(self.source, Source::Manifest(_) | Source::Preset(_));
+        let members = self.sites.minimum.or((is_open && manifest.stop_at.is_some()).then_some(2));
+        if let Some(members) = members.filter(|members| *members > manifest.required_members().max(1)) {
+            manifest.min_members = members;
+        }
+        manifest.keeps_minimum |= is_open && manifest.required_members() > 1;
     }
 
     /// The peers that the creator is given estimates for: unless their number is given, those that the session waits for. The

@@ -79,6 +79,9 @@ pub(crate) async fn run(
     foreground.waits = options.wait;
     foreground.reaching.is_due = true;
     foreground.say_started();
+    if crate::terminal::prompt::is_possible(output) {
+        foreground.node().await_contributors();
+    }
     if options.keep_serving {
         foreground.node().keep_serving();
         output.note("complete sessions stay online until this process is stopped");

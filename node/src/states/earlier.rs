@@ -15,6 +15,7 @@ use driftless_runtime::store::{SessionFolder, read_committees, read_snapshot, sn
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Earlier {
     Best,
+    Latest,
     Height(Height),
 }
 
@@ -29,14 +30,21 @@ impl std::str::FromStr for Earlier {
     }
 }
 
-/// Replaces the latest state by an earlier one, if one is chosen.
+/// Replaces the latest state by the chosen one. By default, a table that has stopped by validation gives its best.
 pub(crate) fn state_at(
     offline: Offline,
     choice: Option<Earlier>,
     output: Output,
 ) -> Result<Offline, CommandError> {
-    let Some(choice) = choice else { return Ok(offline) };
-    earlier(offline, choice, false, output)
+    let agreed = offline.state.control.best_height().filter(|_| !offline.state.control.has_privacy_budgets());
+    match (choice, agreed) {
+        (None | Some(Earlier::Best), Some(height)) => {
+            output.note(&format!("note: the result is height {height}, the best by all sites' validation; --latest gives the latest state"));
+            earlier(offline, Earlier::Height(height), false, output)
+        }
+        (Some(choice), _) => earlier(offline, choice, false, output),
+        (None, None) => Ok(offline),
+    }
 }
 
 /// Like [`state_at`], for a command whose output passes for the session's result.
@@ -62,14 +70,16 @@ fn earlier(
     output: Output,
 ) -> Result<Offline, CommandError> {
     let latest = offline.state.control.height;
+    if matches!(choice, Earlier::Best) && !matches!(Ledger::open(&offline.folder), Ok(None)) {
+        let reason = "the best state would be chosen with this site's own data, and its privacy budget does not cover that choice";
+        return Err(unavailable(&offline.folder, reason, latest));
+    }
     let height = match choice {
+        Earlier::Latest => return Ok(offline),
         Earlier::Best => best_height(&offline, is_rollback, output)
             .map_err(|reason| unavailable(&offline.folder, &reason, latest))?,
         Earlier::Height(height) => height,
     };
-    if matches!(choice, Earlier::Best) && !matches!(Ledger::open(&offline.folder), Ok(None)) {
-        output.note("warning: the best state was chosen with this site's own data, and its privacy budget does not cover that choice");
-    }
     if height == latest {
         return Ok(Offline { missing: 0, ..offline });
     }
@@ -112,7 +122,10 @@ pub(crate) fn rollback_target(
 }
 
 fn stored_heights(folder: &SessionFolder) -> BTreeSet<Height> {
-    let kept = states::older(folder).into_iter().chain(states::best(folder).map(|best| best.height));
+    let kept = states::older(folder)
+        .into_iter()
+        .chain(states::validated(folder))
+        .chain(states::best(folder).map(|best| best.height));
     kept.chain(snapshot_heights(folder).unwrap_or_default()).collect()
 }
 

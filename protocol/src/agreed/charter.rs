@@ -224,9 +224,14 @@ impl Charter {
         self.awaited(control) == 0
     }
 
-    /// Whether the session has begun, and has neither converged nor been paused.
+    /// Whether the owner has paused the session, or it waits for members. Slots that were open keep their contributions meanwhile.
+    pub(crate) fn is_on_hold(&self, control: &ControlPage) -> bool {
+        control.is_paused() || !self.has_begun(control)
+    }
+
+    /// Whether the session is not on hold, and has not converged.
     pub(crate) fn has_open_slots(&self, control: &ControlPage) -> bool {
-        self.has_begun(control) && !control.has_converged() && !control.is_paused()
+        !self.is_on_hold(control) && !control.has_converged()
     }
 
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.
@@ -236,7 +241,10 @@ impl Charter {
 
     /// Members that have to join before anything is counted.
     pub(crate) fn awaited(&self, control: &ControlPage) -> usize {
-        let together = usize::from(self.manifest.required_members());
+        let together = match self.min_sites(control) {
+            0 => self.manifest.required_members().into(),
+            sites => sites,
+        };
         let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
         let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
         match scheduled || control.closed.iter().any(|closed| *closed > 0) {

@@ -4,7 +4,7 @@ use super::block::{Block, CertifiedBlock, Item, Payload, Unmasking};
 use super::committee::MAX_SEATS;
 use crate::basics::identity::Signed;
 use crate::basics::wire::{WireError, encode};
-use crate::method::masking::MOST;
+use crate::method::masking::MOST_WITH_SHARES;
 
 /// Bytes of a block (gossipsub's cap is for a whole RPC).
 pub const BLOCK: usize = 48 << 10;
@@ -91,7 +91,7 @@ pub(crate) fn check_block(what: &'static str, block: &Block) -> Result<(), WireE
 
 /// Whether the message has at most one share per contribution and site.
 pub(crate) fn is_possible(statement: &Signed<Unmasking>) -> bool {
-    statement.content.parts.len() <= MOST * MOST
+    statement.content.parts.len() <= MOST_WITH_SHARES * MOST_WITH_SHARES
 }
 
 pub(crate) fn check_payload(what: &'static str, payload: &Payload) -> Result<(), WireError> {

@@ -22,7 +22,7 @@ pub(crate) struct StepSettings {
     pub overrun: Option<u64>,
     /// Whether a peer keeps training while a due update cannot be sent yet.
     pub trains_on: bool,
-    /// Whether theta always equals the outer parameters, so that work is useless once they have changed.
+    /// Whether an update is a gradient at the outer parameters, so that it is useless once they have changed.
     pub stays_at_outer: bool,
 }
 
@@ -34,15 +34,17 @@ impl ScheduleSettings {
             tau: method.tau().into(),
             overrun: (!is_unlimited).then(|| method.overrun_steps().into()),
             trains_on: method.trains_on(),
-            stays_at_outer: method.sends_gradients(),
+            stays_at_outer: method.sends_gradients() || method.sums_gradients(),
         };
         match method {
             Method::StreamingDiLoCo(_) | Method::TernLoCo(_) if features.timed_rounds.is_some() => {
                 ScheduleSettings::Timed { steps, overlapping_slots: manifest.overlapping_slots() }
             }
-            Method::StreamingDiLoCo(_) | Method::TernLoCo(_) | Method::SparseLoCo(_) | Method::Ef21(_) => {
-                ScheduleSettings::Steps(steps)
-            }
+            Method::StreamingDiLoCo(_)
+            | Method::TernLoCo(_)
+            | Method::SparseLoCo(_)
+            | Method::Ef21(_)
+            | Method::FedAdam(_) => ScheduleSettings::Steps(steps),
             Method::Co2(_) => ScheduleSettings::Co2 { open_slots: Co2::WINDOW },
             Method::OneByte(method) => ScheduleSettings::Batches { max_steps: method.batch_steps },
             Method::FedCompass(_) => ScheduleSettings::Assignments,

@@ -70,6 +70,25 @@ impl Charter {
         self.moved_end(control).map_or(self.manifest.training.budget_tokens, until).max(1)
     }
 
+    /// The number of sites without which the session does not go on. It is 0 if its minimum applies only to the start.
+    pub fn min_sites(&self, control: &ControlPage) -> usize {
+        if !self.manifest.keeps_minimum {
+            return 0;
+        }
+        let mut changed =
+            control.changed(|change| if let Change::MinSites(sites) = change { Some(sites) } else { None });
+        changed.next().unwrap_or(self.manifest.required_members()).into()
+    }
+
+    /// The fewest updates that a slot counts, if it counts any. A batch of steps has been taken before it closes, so it has no such limit.
+    pub(crate) fn min_updates(&self, control: &ControlPage) -> usize {
+        if self.manifest.method.is_lockstep() {
+            0
+        } else {
+            self.min_sites(control).min(self.manifest.max_contributors.into())
+        }
+    }
+
     /// The inner steps between two exchanges of a fragment.
     pub fn period(&self, control: &ControlPage) -> u32 {
         control.changed_periods().next().unwrap_or(self.manifest.method.period())

@@ -19,9 +19,11 @@ enum Exchange {
 impl Method {
     fn exchange(&self) -> Exchange {
         match self {
-            Method::StreamingDiLoCo(_) | Method::SparseLoCo(_) | Method::TernLoCo(_) | Method::Co2(_) => {
-                Exchange::Differences
-            }
+            Method::StreamingDiLoCo(_)
+            | Method::SparseLoCo(_)
+            | Method::TernLoCo(_)
+            | Method::Co2(_)
+            | Method::FedAdam(_) => Exchange::Differences,
             Method::Ef21(_) => Exchange::Gradients,
             Method::OneByte(_) => Exchange::Lockstep,
             Method::FedCompass(_) => Exchange::Asynchronous,
@@ -41,6 +43,11 @@ impl Method {
     /// Whether members compute gradients at the outer parameters, and never move away from them.
     pub fn sends_gradients(&self) -> bool {
         self.exchange() == Exchange::Gradients
+    }
+
+    /// Whether an update is one step of SGD at a rate of 1, and the manifest's learning rate is that of the outer step.
+    pub fn sums_gradients(&self) -> bool {
+        matches!(self, Method::FedAdam(_))
     }
 
     /// Whether members train with an inner optimizer.
@@ -69,8 +76,9 @@ impl Method {
     }
 
     /// Whether the method works with only the sum of whole updates, as secure aggregation requires.
-    pub(crate) fn allows_masks(&self) -> bool {
-        matches!(self, Method::StreamingDiLoCo(method) if method.fragments == 1 && method.feedback.is_none())
+    pub fn allows_masks(&self) -> bool {
+        self.sums_gradients()
+            || matches!(self, Method::StreamingDiLoCo(method) if method.fragments == 1 && method.feedback.is_none())
     }
 
     /// Whether FedHyper can adapt its learning rates. It keeps its history where an outer momentum would be.
@@ -81,7 +89,7 @@ impl Method {
     /// The most members that can contribute to one slot.
     pub(crate) fn most_contributors(&self) -> u16 {
         match self.codec() {
-            Some(Codec::Masked) => masking::MOST as u16,
+            Some(Codec::Masked) => masking::MOST_WITH_SHARES as u16,
             _ => self.one_byte().map_or(u16::MAX, OneByte::most_contributors),
         }
     }
@@ -95,7 +103,8 @@ impl Method {
             | Method::Co2(_)
             | Method::Ef21(_)
             | Method::OneByte(_)
-            | Method::FedCompass(_) => return false,
+            | Method::FedCompass(_)
+            | Method::FedAdam(_) => return false,
         }
         true
     }

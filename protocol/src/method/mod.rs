@@ -14,6 +14,7 @@ pub(crate) mod drift;
 pub mod ef21;
 mod encoded_mean;
 pub mod error_feedback;
+pub(crate) mod fed_adam;
 pub mod fedcompass;
 pub mod fedhyper;
 pub(crate) mod full_weights;
@@ -43,6 +44,7 @@ pub use drift::LONGEST_GRADIENT;
 pub use ef21::Ef21;
 pub use encoded_mean::EncodedMean;
 pub use error_feedback::Residual;
+pub use fed_adam::FedAdam;
 pub use fedcompass::FedCompass;
 pub use name::{MethodName, UnknownMethod};
 pub use numbers::MethodNumberError;
@@ -77,6 +79,9 @@ pub enum Method {
     /// Ours: [`tern_loco`].
     #[serde(rename = "tern-loco")]
     TernLoCo(TernLoCo),
+    /// Reddi et al. 2021, arXiv 2003.00295, with one local step.
+    #[serde(rename = "fedadam")]
+    FedAdam(FedAdam),
 }
 
 impl Method {
@@ -87,7 +92,8 @@ impl Method {
             | Method::SparseLoCo(_)
             | Method::Ef21(_)
             | Method::OneByte(_)
-            | Method::TernLoCo(_) => 1,
+            | Method::TernLoCo(_)
+            | Method::FedAdam(_) => 1,
             Method::Co2(_) => Co2::WINDOW,
             // Updates are asynchronous, so there are no slots.
             Method::FedCompass(_) => 0,
@@ -103,7 +109,8 @@ impl Method {
             | Method::Co2(_)
             | Method::Ef21(_)
             | Method::OneByte(_)
-            | Method::FedCompass(_) => 1,
+            | Method::FedCompass(_)
+            | Method::FedAdam(_) => 1,
         }
     }
 
@@ -117,6 +124,7 @@ impl Method {
             Method::Ef21(_) => Ef21::ARRAYS,
             Method::OneByte(_) => OneByte::ARRAYS,
             Method::FedCompass(_) => FedCompass::ARRAYS,
+            Method::FedAdam(_) => FedAdam::ARRAYS,
         }
     }
 
@@ -129,6 +137,7 @@ impl Method {
             Method::Co2(method) => Some(method.codec),
             Method::Ef21(method) => Some(method.codec),
             Method::FedCompass(method) => Some(method.codec),
+            Method::FedAdam(method) => Some(method.codec),
             Method::OneByte(_) => None,
         }
     }
@@ -193,7 +202,11 @@ impl Method {
             Method::StreamingDiLoCo(method) => method.feedback,
             Method::SparseLoCo(method) => Some(method.beta),
             Method::TernLoCo(method) => Some(method.beta),
-            Method::Co2(_) | Method::Ef21(_) | Method::OneByte(_) | Method::FedCompass(_) => None,
+            Method::Co2(_)
+            | Method::Ef21(_)
+            | Method::OneByte(_)
+            | Method::FedCompass(_)
+            | Method::FedAdam(_) => None,
         }
     }
 
@@ -207,6 +220,7 @@ impl Method {
             Method::Ef21(method) => method.batches,
             Method::OneByte(method) => method.batch_steps,
             Method::FedCompass(method) => method.most_steps,
+            Method::FedAdam(_) => 1,
         }
     }
 
@@ -275,6 +289,7 @@ impl Method {
             Method::Ef21(method) => method.batches = steps,
             Method::OneByte(method) => method.batch_steps = steps,
             Method::FedCompass(method) => method.most_steps = steps,
+            Method::FedAdam(_) => {}
         }
     }
 
@@ -287,6 +302,7 @@ impl Method {
             Method::Co2(method) => method.codec = to,
             Method::Ef21(method) => method.codec = to,
             Method::FedCompass(method) => method.codec = to,
+            Method::FedAdam(method) => method.codec = to,
             Method::OneByte(_) => {}
         }
     }
@@ -318,6 +334,7 @@ impl Method {
             Method::Ef21(method) => method.check(),
             Method::OneByte(method) => method.check(),
             Method::FedCompass(method) => method.check(),
+            Method::FedAdam(method) => method.check(),
         }
     }
 }

@@ -58,6 +58,7 @@ impl Method {
                 OuterOptimizer::Descent { eta: method.gamma }.step(arrays, mean);
             }
             (Method::OneByte(_), Some(_)) => panic!("a batch of steps is replayed"),
+            (Method::FedAdam(_), Some(_)) => panic!("its step depends on the schedule"),
             (Method::FedCompass(_), Some(_)) => panic!("updates are merged one by one"),
         }
     }

@@ -53,6 +53,14 @@ pub(crate) fn genesis_fragment(
                 let scale = (2.0 / inputs.max(1) as f32).sqrt();
                 draw(seed, &tensor.name, piece.range.start, count, scale, &mut values);
             }
+            Init::Blocks { side } => {
+                draw(seed, &tensor.name, piece.range.start, count, (2.0 / side as f32).sqrt(), &mut values);
+                let (side, row) = (u64::from(side), tensor.row());
+                let places = values[end - count..].iter_mut().zip(piece.range.clone());
+                places
+                    .filter(|(_, at)| at / row / side != at % row / side)
+                    .for_each(|(value, _)| *value = 0.0);
+            }
             Init::Normal => draw(seed, &tensor.name, piece.range.start, count, scale, &mut values),
             Init::Residual => draw(seed, &tensor.name, piece.range.start, count, residual, &mut values),
         }

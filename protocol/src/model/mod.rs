@@ -4,6 +4,7 @@
 //! The engine keeps its own copy of the same list; `layout.rs` matches the two by name.
 
 mod decoder;
+mod ensemble;
 mod external;
 pub mod genesis;
 mod gpt;
@@ -18,6 +19,7 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 
 pub use decoder::{DecoderShape, Rope, RopeScaling};
+pub use ensemble::EnsembleShape;
 pub use external::ExternalShape;
 pub(crate) use external::MAX_GROUP_SIZE;
 pub use gpt::GptShape;
@@ -48,6 +50,8 @@ pub enum Model {
     TokenRows(TokenRowsShape),
     /// A model that another program trains, such as a PyTorch script.
     External(ExternalShape),
+    /// Several MLPs whose outputs are averaged, on a table with a schema.
+    Ensemble(EnsembleShape),
 }
 
 /// How a tensor is initialized.
@@ -61,6 +65,11 @@ pub enum Init {
     He {
         /// The fan-in.
         inputs: u32,
+    },
+    /// A block-diagonal matrix, whose square blocks are like those of [`Init::He`].
+    Blocks {
+        /// The rows and columns of a block.
+        side: u32,
     },
     /// All zeros.
     Zero,
@@ -203,6 +212,7 @@ impl Model {
             Model::Logistic(shape) => shape.check()?,
             Model::Llama(shape) => shape.check()?,
             Model::Dense(shape) => shape.check()?,
+            Model::Ensemble(shape) => shape.check()?,
             Model::Language(shape) => shape.check()?,
             Model::TokenRows(shape) => shape.check()?,
             Model::External(shape) => shape.check()?,
@@ -219,6 +229,7 @@ impl Model {
             Model::Logistic(shape) => shape.tensors(),
             Model::Llama(shape) => DecoderShape::from(*shape).tensors(),
             Model::Dense(shape) => shape.tensors(),
+            Model::Ensemble(shape) => shape.tensors(),
             Model::Language(shape) => shape.tensors(),
             Model::TokenRows(shape) => shape.tensors(),
             Model::External(shape) => shape.tensors(),
@@ -232,7 +243,12 @@ impl Model {
             Model::Llama(shape) => DecoderShape::from(*shape).parameters(),
             Model::Language(shape) => shape.parameters(),
             Model::External(shape) => shape.parameters,
-            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) | Model::TokenRows(_) => {
+            Model::Mlp(_)
+            | Model::Cnn(_)
+            | Model::Logistic(_)
+            | Model::Dense(_)
+            | Model::Ensemble(_)
+            | Model::TokenRows(_) => {
                 self.tensors().iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len()))
             }
         }
@@ -247,6 +263,7 @@ impl Model {
             Model::TokenRows(shape) => shape.language().family.layers(),
             Model::Mlp(shape) => shape.layers.saturating_add(1),
             Model::Dense(shape) => shape.layers.saturating_add(1),
+            Model::Ensemble(shape) => shape.layers.saturating_add(1),
             Model::Cnn(_) => CnnShape::LAYERS,
             Model::Logistic(_) => 1,
             Model::External(shape) => shape.parameters.min(512) as u16,
@@ -271,7 +288,12 @@ impl Model {
             Model::Llama(shape) => whole(Family::Decoder(shape.into()), shape.context),
             Model::Language(shape) => Some(shape),
             Model::TokenRows(shape) => Some(shape.language()),
-            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) | Model::External(_) => None,
+            Model::Mlp(_)
+            | Model::Cnn(_)
+            | Model::Logistic(_)
+            | Model::Dense(_)
+            | Model::Ensemble(_)
+            | Model::External(_) => None,
         }
     }
 
@@ -309,6 +331,7 @@ impl Model {
             }
             Model::Logistic(shape) => Some((shape.inputs, 2)),
             Model::Dense(shape) => Some((shape.inputs, shape.outputs)),
+            Model::Ensemble(shape) => Some((shape.inputs, shape.outputs)),
         }
     }
 }

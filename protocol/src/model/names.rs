@@ -126,6 +126,7 @@ impl<'de> Deserialize<'de> for Model {
                     Language(LanguageShape),
                     TokenRows(super::TokenRowsShape),
                     External(super::ExternalShape),
+                    Ensemble(super::EnsembleShape),
                 }
                 Ok(match Shape::deserialize(MapAccessDeserializer::new(map))? {
                     Shape::Gpt(shape) => Model::Gpt(shape),
@@ -137,6 +138,7 @@ impl<'de> Deserialize<'de> for Model {
                     Shape::Language(shape) => Model::Language(shape),
                     Shape::TokenRows(shape) => Model::TokenRows(shape),
                     Shape::External(shape) => Model::External(shape),
+                    Shape::Ensemble(shape) => Model::Ensemble(shape),
                 })
             }
         }

@@ -255,19 +255,18 @@ fn tensors_in_work(manifest: &Manifest, threads: u32) -> u64 {
 /// The activations kept for the backward pass, for each thread that has a part of the batch.
 fn activations(manifest: &Manifest, threads: u32) -> u64 {
     let (rows, workers) = (rows(manifest), workers(manifest, threads));
+    let dense = |inputs: u32, layers: u16, hidden: u32, outputs: u32| {
+        (2 * u64::from(layers) * u64::from(hidden) + u64::from(inputs) + 2 * u64::from(outputs))
+            .saturating_mul(rows)
+    };
     let values = match manifest.model {
         Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => manifest
             .model
             .language()
             .map_or(0, |model| of_texts(&model.family, rows, model.adapters.is_some())),
-        Model::Mlp(shape) => {
-            let hidden = u64::from(shape.layers).saturating_mul(u64::from(shape.hidden));
-            (2 * hidden + u64::from(shape.inputs) + 2 * u64::from(shape.classes)).saturating_mul(rows)
-        }
-        Model::Dense(shape) => {
-            let hidden = u64::from(shape.layers).saturating_mul(u64::from(shape.hidden));
-            (2 * hidden + u64::from(shape.inputs) + 2 * u64::from(shape.outputs)).saturating_mul(rows)
-        }
+        Model::Mlp(shape) => dense(shape.inputs, shape.layers, shape.hidden, shape.classes),
+        Model::Dense(shape) => dense(shape.inputs, shape.layers, shape.hidden, shape.outputs),
+        Model::Ensemble(shape) => dense(shape.inputs, shape.layers, shape.whole().hidden, shape.outputs),
         // Feature maps and their im2col buffers, before and after each pooling.
         Model::Cnn(shape) => {
             let area = u64::from(shape.side).saturating_mul(u64::from(shape.side));

@@ -45,6 +45,7 @@ mod status;
 use std::sync::Arc;
 
 use crate::agreed::charter::Charter;
+use crate::agreed::membership::Convergence;
 use crate::agreed::state::State;
 use crate::basics::identity::{PeerKey, Signer};
 use crate::basics::time::Time;
@@ -401,6 +402,7 @@ impl Session {
             | Message::Validation(..)
             | Message::Downloaders(_)
             | Message::Unreached(_)
+            | Message::Follower(_)
             | Message::Show(_)
             | Message::Redeemed { .. }
             | Message::Refused => {}
@@ -413,7 +415,7 @@ impl Session {
             Command::Resume => {
                 // A limit that lifts its own pause must not restart a session that has converged.
                 if self.cx.state.control.has_converged() && !self.contribute.training.is_paused() {
-                    self.participation.declaring.conclude(&self.cx, false);
+                    self.participation.declaring.conclude(&self.cx, Convergence::Pending);
                 }
                 self.contribute.training.set_paused(false, &self.cx.state);
             }

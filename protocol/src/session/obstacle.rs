@@ -49,6 +49,11 @@ pub enum Obstacle {
         /// How many.
         awaited: usize,
     },
+    /// Too few of the sites that have joined are training.
+    TooFewSites {
+        /// The session's minimum.
+        needed: usize,
+    },
     /// It is not selected for the open slots.
     Draw,
     /// It has no samples left before the next block.
@@ -89,6 +94,15 @@ impl Session {
         let awaited = charter.awaited(control).max(fewest.saturating_sub(control.members.len()));
         if waits && awaited > 0 && self.cx.is_member() {
             return Some(Obstacle::Beginning { awaited });
+        }
+        let needed = charter.min_sites(control);
+        if waits
+            && self.cx.is_member()
+            && charter.has_open_slots(control)
+            && now.since(self.cx.head_at) >= NO_BLOCKS
+            && self.collect.slots.training_sites(self.cx.ground(), self.cx.is_voter()) < needed
+        {
+            return Some(Obstacle::TooFewSites { needed });
         }
         Some(match self.contribute.waiting {
             Waiting::No => return None,

@@ -19,7 +19,7 @@ use driftless_protocol::agreed::transition::Invalid;
 use driftless_protocol::basics::identity::{Domain, PeerKey, Signer};
 use driftless_protocol::method::MethodName;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::masking::MOST;
+use driftless_protocol::method::masking::MOST_WITH_SHARES;
 use driftless_protocol::session::ReleaseRule;
 
 use crate::Setup;
@@ -112,7 +112,7 @@ impl Trial {
             committee: Committee::SoleVoter { key: voter.key() },
             admission: Admission::Invitation { issuer: voter.key() },
             data: Data::Private { max_tokens_per_slot: 1 << 20 },
-            max_contributors: MOST as u16,
+            max_contributors: MOST_WITH_SHARES as u16,
             ..setup.manifest
         };
         let charter = Arc::new(Charter::new(manifest).expect("the terms are valid"));

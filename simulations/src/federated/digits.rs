@@ -117,10 +117,8 @@ impl Digits {
             }
             let row = rows[*used];
             *used += 1;
-            let Batch::Rows { features: values, labels: class } = self.table.rows(row..row + 1) else {
-                continue;
-            };
-            features.extend_from_slice(values);
+            let driftless_compute::Rows { features: values, labels: class } = self.table.rows(row..row + 1);
+            features.extend_from_slice(&values);
             labels.extend_from_slice(class);
         }
         (features, labels)
@@ -134,8 +132,8 @@ impl Digits {
         let training = self.table.training_rows() as usize;
         let all = training + self.table.validation_rows() as usize;
         self.engine.write(0..w.len(), w);
-        let Batch::Rows { features, labels } = self.table.rows(training..all) else { return Ok(0.0) };
-        let Ok(given) = self.engine.predict(features) else { return Ok(0.0) };
+        let driftless_compute::Rows { features, labels } = self.table.rows(training..all);
+        let Ok(given) = self.engine.predict(&features) else { return Ok(0.0) };
         let predicted = given.chunks(CLASSES).map(|logits| {
             (0..CLASSES).max_by(|one, other| logits[*one].total_cmp(&logits[*other])).unwrap_or(0)
         });
@@ -146,10 +144,7 @@ impl Digits {
 
 /// The classes of the training rows.
 fn labels(table: &Table) -> Vec<usize> {
-    match table.rows(0..table.training_rows() as usize) {
-        Batch::Rows { labels, .. } => labels.iter().map(|label| *label as usize).collect(),
-        Batch::Tokens(_) => Vec::new(),
-    }
+    table.labels()[..table.training_rows() as usize].iter().map(|label| *label as usize).collect()
 }
 
 /// The rows of each client.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use driftless_compute::{Batch, Data, Table};
+use driftless_compute::{Data, Table};
 use driftless_protocol::agreed::manifest::Target;
 
 use super::csv_cell;
@@ -28,10 +28,8 @@ pub(super) fn record(world: &World) -> Result<Vec<String>, String> {
     let dataset =
         first.task.dataset(&shape_of(&manifest.model), manifest.seed).map_err(|error| error.to_string())?;
     let Data::Rows(table) = &*dataset.data else { return Ok(vec![peers(&parts, &[], &[])]) };
-    let labels = match table.rows(0..table.training_rows() as usize) {
-        Batch::Rows { labels, .. } if !table.shape().is_of_values() => labels,
-        _ => &[],
-    };
+    let labels =
+        if table.shape().is_of_values() { &[] } else { &table.labels()[..table.training_rows() as usize] };
     let names = match manifest.data.schema().map(|schema| &schema.label.holds) {
         Some(Target::Classes(names)) => &names[..],
         _ => &[],

@@ -60,6 +60,8 @@ impl Scenario {
     pub(super) fn table_request(&self, given: Overrides) -> TableRequest {
         let mut request = TableRequest::new(given, self.is_private());
         request.has_older_rules = self.has_older_rules();
+        // A table for a method asks for local steps, as a pacing does.
+        request.has_pacing = self.sets("pacing") || self.sets("method") || self.sets("combine");
         request
     }
 

@@ -246,7 +246,11 @@ impl<'a> Draft<'a> {
     }
 
     fn table(&self, given: Overrides) -> TableRequest {
-        self.scenario.table_request(given)
+        let mut request = self.scenario.table_request(given);
+        if let Model::Ensemble(_) = self.preset.model {
+            request.min_sites = self.contributors.try_into().unwrap_or(u16::MAX);
+        }
+        request
     }
 
     fn rows_per_site(&self) -> u64 {

@@ -1,6 +1,5 @@
 //! Reads a scenario's dataset and pretrained model, as `driftless new` reads its `--data` and `--from`.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use driftless_compute::huggingface::{self, Companions};
 use driftless_compute::{Adapters, CHATS, Data, Example, LanguageShape, Shape, Tokenizer};
 use driftless_datasets::texts::{self, Forms};
-use driftless_datasets::{Described, Reading, SchemaOptions, TableError, column_values, describe, quantiles};
+use driftless_datasets::{Described, Reading, SchemaOptions, describe};
 use driftless_presets::defaults::MOST_TOKENS;
 use driftless_presets::presets::preset_of;
 use driftless_presets::tables::{self, Wanted};
@@ -16,7 +15,7 @@ use driftless_presets::tuning;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{
-    self, Admission, DataFile, Manifest, Origin, Preset, Rows, Schema, SiteSettings, Weight,
+    self, Admission, DataFile, Manifest, Origin, Preset, Rows, SiteSettings, Weight,
 };
 use driftless_protocol::model::Model;
 
@@ -113,16 +112,26 @@ impl Scenario {
         let wanted = wanted.transpose().map_err(of("model"))?.unwrap_or(Wanted::Linear);
         let (label, outputs, scaling) = (self.label.clone(), wanted.outputs(), wanted.scaling());
         let ignored = self.split_column(&files)?.into_iter().collect();
-        let options = SchemaOptions { label, outputs, scaling, ignored, ..SchemaOptions::default() };
+        let options = SchemaOptions {
+            label,
+            outputs,
+            scaling,
+            ignored,
+            private: self.is_private(),
+            accepts_values: true,
+            ..SchemaOptions::default()
+        };
         let reading = Reading::RULES_5;
-        let (Described { mut schema, rows, .. }, _) =
+        let (Described { mut schema, rows, quantiles, .. }, _) =
             describe(&files, &options, &reading).map_err(of("data"))?;
-        if let Some(choice) = self.method_choice()?
-            && self.table_request(self.overrides(choice.name())?).takes_bins(&wanted)
-        {
-            add_bins(&mut schema, &files, rows).map_err(of("data"))?;
+        let given = self.method_choice()?.map(|choice| self.overrides(choice.name())).transpose()?;
+        let request = given.map(|given| self.table_request(given));
+        if request.is_some_and(|request| request.takes_bins(&wanted)) {
+            driftless_datasets::add_bins_at(&mut schema, rows, &quantiles);
         }
-        let model = wanted.for_table(&schema).map_err(of("model"))?;
+        let model =
+            request.map_or_else(|| wanted.for_table(&schema), |request| request.model(&wanted, &schema));
+        let model = model.map_err(of("model"))?;
         Ok((Manifest::preset_of_rows(model), Source::Table { files, schema }, Weights::Random))
     }
 
@@ -155,20 +164,6 @@ impl Scenario {
         let preset = tuning::preset(preset_of(&shape).map_err(of("from"))?);
         Ok((preset, source(files, &shape, tokenizer, joins, scratch)?, weights))
     }
-}
-
-/// Gives the numeric columns of a table with so many `rows` bins at their quantiles.
-fn add_bins(schema: &mut Schema, files: &[PathBuf], rows: u64) -> Result<(), TableError> {
-    let values = column_values(files, schema, &Reading::RULES_5)?;
-    let numeric =
-        schema.columns.iter().zip(values).filter_map(|(column, values)| {
-            Some((column.name.clone(), quantiles(values, column.holds.scale()?)))
-        });
-    let numeric: BTreeMap<_, _> = numeric.collect();
-    driftless_datasets::add_bins(schema, rows, |name| {
-        numeric[name].iter().map(|value| (*value, 1.0)).collect()
-    });
-    Ok(())
 }
 
 /// Weights each site by its samples. As in `new`, an open session counts at most ten times the creator's `rows`.
@@ -206,7 +201,9 @@ fn source(
     let chat =
         |_: &_| Err("the simulator does not read conversations; write each as {\"text\": \"...\"}".into());
     let forms = Forms { between, chats: CHATS, chat: &chat };
-    let files = files.iter().map(|file| texts::plain(file, &[], &forms, scratch, &mut Default::default()));
+    let files = files
+        .iter()
+        .map(|file| texts::plain(file, &[], Default::default(), &forms, scratch, &mut Default::default()));
     let files = files.collect::<Result<_, _>>().map_err(of("data"))?;
     Ok(match tokenizer {
         Some(tokenizer) => Source::Tokenized { files, tokenizer, joins },

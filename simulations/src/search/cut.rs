@@ -35,6 +35,9 @@ impl Cut {
             let peers = draw.setup.peers.len();
             draw.setup.faults.retain(|(_, fault)| subject(fault).is_none_or(|peer| peer < peers));
             draw.commands.retain(|command| command.peer < peers);
+            // A session that waits for peers that were cut would stall by design.
+            let contributors = draw.setup.peers.iter().filter(|peer| peer.options.contribute).count();
+            draw.setup.manifest.min_members = draw.setup.manifest.min_members.min(contributors as u16);
         }
         draw
     }

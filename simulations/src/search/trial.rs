@@ -98,6 +98,12 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     for peer in 0..draw.setup.peers.len() {
         world.command(world.now(), peer, Command::VoteAgain);
     }
+    // A session that waits for a banned member needs the unban, which an owner that has restarted has forgotten.
+    for (_, fault) in &draw.setup.faults {
+        if matches!(fault, Fault::Change(Change::Unban(_))) && world.certified().control.counted_tokens == 0 {
+            world.fault(fault.clone()).map_err(violated)?;
+        }
+    }
     let voters = |world: &World| -> Vec<usize> {
         let seats = &world.certified().control.seats;
         (0..world.peers().len()).filter(|peer| seats.contains(&world.peers()[*peer].key)).collect()

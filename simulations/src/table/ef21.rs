@@ -6,8 +6,7 @@
 //! smoothness constants. No session runs: a round is one gradient of all of a peer's rows.
 
 use driftless_compute::{
-    AUSTRALIAN, Batch, CpuEngine, EngineOptions, LogisticShape, Optimizer, Scaling, Sgd, Split, Table,
-    TableOptions,
+    AUSTRALIAN, CpuEngine, EngineOptions, LogisticShape, Optimizer, Scaling, Sgd, Split, Table, TableOptions,
 };
 use driftless_protocol::method::codec::{Codec, TopK};
 use driftless_protocol::method::ef21::step_size::Smoothness;
@@ -98,16 +97,9 @@ impl Case {
 
 impl Peers<'_> {
     fn smoothness(&self) -> Smoothness {
-        let of = |batch: Batch<'_>| match batch {
-            Batch::Rows { features, .. } => SHAPE.smoothness(features),
-            Batch::Tokens(_) => 0.0,
-        };
-        let each = (0..self.count).map(|peer| of(self.of(peer))).collect();
-        Smoothness { whole: of(self.table.rows(0..ROWS)), each }
-    }
-
-    fn of(&self, peer: usize) -> Batch<'_> {
-        self.table.rows(peer * self.rows..(peer + 1) * self.rows)
+        let of = |rows| SHAPE.smoothness(&self.table.rows(rows).features);
+        let each = (0..self.count).map(|peer| of(peer * self.rows..(peer + 1) * self.rows)).collect();
+        Smoothness { whole: of(0..ROWS), each }
     }
 
     /// Rounds until the square of the gradient of all is a hundredth of the first.
@@ -126,7 +118,7 @@ impl Peers<'_> {
             let mut whole = [0.0f64; INPUTS];
             for peer in 0..self.count {
                 let batch = self.table.rows(peer * self.rows..(peer + 1) * self.rows);
-                self.engine.gradient(batch, &mut gradient).map_err(|error| error.to_string())?;
+                self.engine.gradient(batch.batch(), &mut gradient).map_err(|error| error.to_string())?;
                 let share = |(sum, g): (&mut f64, &f32)| *sum += f64::from(*g) / self.count as f64;
                 whole.iter_mut().zip(&gradient).for_each(share);
                 let before = known.get(peer).map(Vec::as_slice);

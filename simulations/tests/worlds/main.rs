@@ -33,6 +33,7 @@ mod many_peers; // more peers than can all know each other
 mod masked; // sums of what nobody can read
 mod measurements; // durations, traces, lies about values, and what a summary says
 mod memory_faults;
+mod minimum; // of sites, also after the start
 mod named_methods; // scenarios that use the presets of `new`
 mod nat; // who can be dialled, and who cannot
 mod network; // jitter, loss, partitions, slow links

@@ -3,7 +3,7 @@
 use driftless_protocol::agreed::manifest::{Data, EXTENSIBLE_RULES, Pacing, STRICT_RULES, TABLE_RULES};
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::masking::MOST;
+use driftless_protocol::method::masking::{MOST, MOST_WITH_SHARES};
 use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::search::{Draw, try_out};
@@ -28,7 +28,7 @@ fn mask(setup: &mut Setup, rules: u32) {
     let method = setup.method();
     (method.fragments, method.tau, method.alpha, method.codec) = (1, 0, 0.0, Codec::Masked);
     setup.manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };
-    (setup.manifest.max_contributors, setup.manifest.pacing) = (MOST as u16, Pacing::Uniform);
+    (setup.manifest.max_contributors, setup.manifest.pacing) = (MOST_WITH_SHARES as u16, Pacing::Uniform);
     setup.manifest.rules = rules;
 }
 
@@ -162,6 +162,43 @@ fn a_restart_in_a_round_of_three_costs_that_round_and_no_timeout() {
     complete(&mut world, 600);
 }
 
+/// A coordinator and further `sites`, with the masks of new sessions.
+fn with_whole_rosters(seed: u64, sites: usize, rounds: u64) -> Setup {
+    let mut setup = setup(EXTENSIBLE_RULES, seed, rounds * sites as u64 / 5);
+    (setup.manifest.whole_rosters, setup.manifest.max_contributors) = (true, MOST as u16);
+    setup.manifest.min_members = sites as u16;
+    setup.peers.resize(sites, PeerSetup::contributor());
+    setup
+}
+
+#[test]
+fn a_sum_covers_all_of_up_to_32_sites() {
+    for sites in [3, 11, 32] {
+        let mut world = world(with_whole_rosters(1, sites, 5));
+        complete(&mut world, 900);
+        let sizes = sizes(&world);
+        assert!(sizes.len() >= 4 && sizes.iter().all(|size| *size == sites), "{sizes:?}");
+    }
+}
+
+#[test]
+fn a_whole_roster_survives_a_power_cut_at_any_moment_and_never_sums_two() {
+    for seed in 0..16 {
+        let mut setup = with_whole_rosters(seed, 3 + seed as usize % 3, 10);
+        for (peer, moment) in [(0, 2_000), (1 + seed as usize / 2 % 2, 3_500), (0, 9_000)] {
+            let (outputs, down) = ((seed * 5 + peer as u64) as u32 % 13, Some(Span::millis(900)));
+            setup.faults.push((at(moment + 97 * seed), Fault::Crash { peer, outputs, down }));
+        }
+        let mut world = world(setup);
+        complete(&mut world, 900);
+        assert!(
+            sizes(&world).iter().all(|size| *size == 0 || *size >= 3),
+            "seed {seed}: {:?}",
+            sizes(&world)
+        );
+    }
+}
+
 /// Those of the search in which three sites stay that neither lie nor miscompute, and whose lines are not made for updates of an eighth the size.
 #[test]
 fn random_simulations_finish_with_secure_aggregation() {
@@ -187,6 +224,7 @@ fn random_simulations_finish_with_secure_aggregation() {
             continue;
         }
         mask(&mut draw.setup, ALL_RULES[tried % 3]);
+        draw.setup.manifest.whole_rosters = tried % 6 == 2;
         assert_eq!(try_out(&draw), Ok(()), "seed {seed}");
         tried += 1;
     }

@@ -88,6 +88,18 @@ fn a_rollback_of_scripts_keeps_their_counted_tokens() {
     assert_eq!(try_out(&Draw::new(217)), Ok(()));
 }
 
+#[test]
+fn a_ban_before_the_start_leaves_no_slot_waiting() {
+    for seed in [513_505_137, 900_000_707] {
+        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_joiner_that_disconnects_before_its_admission_is_not_waited_for() {
+    assert_eq!(try_out(&Draw::new(700_300_087)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {

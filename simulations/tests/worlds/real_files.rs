@@ -85,6 +85,20 @@ fn a_column_decides_each_rows_peer_and_is_no_input() {
 }
 
 #[test]
+fn the_default_for_sites_with_one_outcome_each_learns_the_pooled_rule() {
+    let table = |ages: std::ops::Range<usize>, ill: &str| {
+        format!(
+            "age,ill\n{}",
+            (0..300).map(|at| format!("{}.5,{ill}\n", ages.start + at % ages.len())).collect::<String>()
+        )
+    };
+    let study = Study::new(&[("in/a.csv", &table(20..50, "no")), ("in/b.csv", &table(50..80, "yes"))]);
+    study.run("label = 'ill'\nmethod = 'auto'\ndata = 'in'\nsplit = 'files'\ntokens = 4000", "", 0);
+    // Guessing gives ln 2, which is 0.69.
+    assert!(study.summary()["validation_loss"].as_f64().unwrap() < 0.2, "{}", study.summary());
+}
+
+#[test]
 fn each_file_of_a_folder_is_one_peers_and_no_result_outlives_its_run() {
     let study = Study::new(&[("in/b.csv", &patients(40)), ("in/a.csv", &patients(20)), ("in/.hidden", "")]);
     study.run(&format!("{TABLE}\ndata = 'in'\nsplit = 'files'"), "", 0);

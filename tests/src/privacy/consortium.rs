@@ -112,10 +112,9 @@ fn risks_are_calibrated_with_noise_and_with_balance() {
         !card.contains(", mean ") && !card.contains("Pooled") && !card.contains("does not hold"),
         "{card}"
     );
-    north.run(&format!("export ward --best --out {}", north.file("model"))).done();
-    assert!(
-        std::fs::read_to_string(north.file("model/README.md")).unwrap().contains("epsilon does not hold")
-    );
+    north
+        .run(&format!("export ward --best --out {}", north.file("model")))
+        .refused(1, &["does not cover that choice"]);
 
     let pooled = Site::with(&risks(0..6000));
     assert_eq!(pooled.create("--balance --stop-at 60000 --tokens 60000").0.wait(), Some(0));
@@ -126,7 +125,7 @@ fn risks_are_calibrated_with_noise_and_with_balance() {
 #[test]
 fn what_an_epsilon_would_not_cover_is_refused() {
     let north = Site::with(&labs(0..100, 4, false));
-    north.run("new pilot --data TABLE --private --stop-at 2000").done();
+    north.run("new pilot --data TABLE --private --min-sites 1 --stop-at 2000").done();
     let continued = north.run(&format!("new study --from pilot --stop-at 9000 {BUDGET}"));
     assert_refused(continued, 1, "which this site trained without noise");
     let gradients =
@@ -135,13 +134,30 @@ fn what_an_epsilon_would_not_cover_is_refused() {
 
     let south = Site::with(&labs(100..200, 4, false).replacen("patient", "mrn", 1));
     let (_creator, invitation) = north.create(&format!("--group patient {BUDGET}"));
-    let join = format!("join {invitation} --data TABLE {BUDGET} --privacy-delta 0.02");
+    let join = format!("join {invitation} --data TABLE {BUDGET}");
     assert_refused(south.run(&join), 1, "patient is missing in 400 rows");
-    let mut joiner = south.start(&format!("{join} --rename mrn=patient"));
+    let join = format!("{join} --rename mrn=patient");
+    assert_refused(
+        south.run(&format!("{join} --privacy-delta 0.02")),
+        1,
+        "not below one over this site's 100 records",
+    );
+    let mut joiner = south.start(&join);
     joiner.event("block");
-    let said = joiner.interrupt();
-    assert!(said.contains("not below one over this site's 100 records"), "{said}");
+    joiner.interrupt();
     assert_eq!(south.last_line("audit ward")["record"], "all rows with the same patient");
+}
+
+#[test]
+fn the_default_delta_is_below_one_over_the_rows() {
+    for (rows, delta) in [(99_000, None), (100_000, Some("1e-7"))] {
+        let table: String =
+            (0..rows).map(|at| format!("{}.5,{}\n", at % 70, ["no", "yes"][at % 2])).collect();
+        let site = Site::with(&format!("age,label\n{table}"));
+        let said =
+            site.run(&format!("summarize TABLE --out {} --privacy-budget 8", site.file("a.toml"))).stderr;
+        assert_eq!(said.split_once("--privacy-delta ").map(|(_, rest)| &rest[..4]), delta, "{said}");
+    }
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{BUDGET, Site, await_phrase, labs};
+use crate::adapters::write_model;
 
 const NUMBER: f64 = 739_154.0;
 const WORD: &str = "zellweger";
@@ -99,6 +100,35 @@ fn a_follower_gets_no_unused_column_of_a_shared_table() {
 }
 
 #[test]
+fn a_follower_gets_no_unused_field_of_shared_texts_or_conversations() {
+    let text = |at: usize| format!("The patient in bed {at} is well.");
+    let records: [&dyn Fn(usize) -> Value; 3] = [
+        &|at| json!({ "author": WORD, "text": text(at), "meta": { "ward": WORD } }),
+        &|at| json!({ "prompt": text(at), "completion": "Good.", "reviewer": WORD }),
+        &|at| {
+            let answer = json!({ "role": "assistant", "content": "Good.", "reviewer": WORD });
+            json!({ "user": WORD, "messages": [{ "role": "user", "content": text(at), "ip": WORD }, answer] })
+        },
+    ];
+    for record in records {
+        let (ward, follower) = (Site::new(), Site::new());
+        std::fs::write(
+            ward.file("notes.jsonl"),
+            (0..400).map(|at| format!("{}\n", record(at))).collect::<String>(),
+        )
+        .unwrap();
+        write_model(ward.file("base").as_ref());
+        let (data, base) = (ward.file("notes.jsonl"), ward.file("base"));
+        let mut creator = ward.start(&format!("new ward --data {data} --from {base} --period 2 --forever"));
+        let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
+        let mut following = follower.start(&format!("join {invitation} --follow"));
+        following.event("block");
+        follower.stop(following);
+        assert_clean(&follower.dir);
+    }
+}
+
+#[test]
 fn a_session_on_texts_stores_no_planted_word_at_another_site_and_weighs_sites_by_their_samples() {
     let [north, south] = [Site::new(), Site::new()];
     std::fs::write(
@@ -174,10 +204,12 @@ fn a_site_with_few_patients_sends_no_metrics_and_one_with_fewer_than_ten_no_upda
     // The second has about 30 validation rows, but of three patients.
     let [large, small, tiny] = [(0..300, 1), (300..330, 10), (330..338, 10)]
         .map(|(patients, visits)| Site::with(&labs(patients, visits, false)));
-    let (creator, invitation) = large.create("--group patient --min-sites 3 --stop-at 3000");
+    let (creator, invitation) =
+        large.create("--group patient --min-sites 3 --stop-at 3000 --no-secure-aggregation");
     let [joiner, mut refused] =
         [&small, &tiny].map(|site| site.start(&format!("join {invitation} --data TABLE")));
     await_phrase(&mut refused, "an update from fewer than 10 needs --privacy-budget");
+    large.run("change ward --min-sites 2").done();
     [creator, joiner, refused].iter_mut().for_each(|node| assert_eq!(node.wait(), Some(0)));
     let sent = |site: &Site| {
         let audit = site.last_line("audit ward");

@@ -5,6 +5,7 @@ mod consortium;
 mod creating;
 mod joining;
 mod leaks;
+mod pooled;
 mod predictions;
 mod records;
 mod summaries;

@@ -32,21 +32,23 @@ fn a_site_that_stops_early_is_named_at_the_end_by_status_and_in_the_model_card()
     // This budget lasts for two updates.
     let _joiner =
         south.start(&format!("join {invitation} --data TABLE --privacy-budget 2 --privacy-unit site"));
+    await_phrase(&mut creator, "fewer than 2 sites are training");
+    north.run("change ward --min-sites 1").done();
     await_phrase(&mut creator, &named);
     assert!(north.run("status ward").done().contains(&named));
     north.run(&format!("export ward --out {}", north.file("model"))).done();
     assert!(std::fs::read_to_string(north.file("model/README.md")).unwrap().contains(&named));
 }
 
-/// 20,000 rows of 251 inputs take 20 MB, and twice that while they are split.
+/// 20,000 rows of two columns and a label take 12 bytes each, whatever their categories. The split takes as much again, and 40 bytes more.
 #[test]
 fn the_memory_estimate_counts_the_table() {
     let [few, many] = [2500, 22_500].map(|rows| {
         let row = |at: u32| format!("ward {},{at}.5,{}\n", at % 250, at % 7 % 2);
         let site = Site::with(&("unit,level,outcome\n".to_owned() + &(0..rows).map(row).collect::<String>()));
-        site.run("new ward --data TABLE --private --model linear --stop-at 1").done();
+        site.run("new ward --data TABLE --private --model linear --min-sites 1 --stop-at 1").done();
         let said = site.run("plan ward").done();
         said.split_once(" MB of memory").unwrap().0.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     });
-    assert!((39.0..43.0).contains(&(many - few)), "{few} {many}");
+    assert!((1.2..1.4).contains(&(many - few)), "{few} {many}");
 }

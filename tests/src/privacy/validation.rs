@@ -5,7 +5,7 @@ use std::path::Path;
 use driftless_tests::peers::program::{Running, eventually, run, text};
 use serde_json::Value;
 
-use super::{Site, accuracy, await_phrase, labs};
+use super::{Site, accuracy, assert_refused, await_phrase, labs};
 
 fn await_convergence(node: &mut Running) {
     node.until("convergence", |line| line["wait"]["matter"] == "converged");
@@ -107,7 +107,7 @@ fn random_labels_validate_near_chance_when_subjects_are_grouped() {
 }
 
 #[test]
-fn a_joiner_is_told_of_another_unit_and_decides_about_its_own_missing_values() {
+fn a_joiner_must_accept_another_unit_and_decides_about_its_own_missing_values() {
     let table = labs(100..200, 1, false);
     let in_thousands: String =
         table.lines().skip(1).map(|line| line.replacen(',', ",1000", 1) + "\n").collect();
@@ -117,7 +117,8 @@ fn a_joiner_is_told_of_another_unit_and_decides_about_its_own_missing_values() {
     let join = format!("join {invitation} --data TABLE");
     let refused = other.run(&join);
     assert!(refused.code == Some(1) && refused.stderr.contains("line 102: a is missing"), "{refused:?}");
-    let mut joiner = other.start(&format!("{join} --missing drop"));
+    assert_refused(other.run(&format!("{join} --missing drop")), 1, "give --accept-values");
+    let mut joiner = other.start(&format!("{join} --missing drop --accept-values"));
     joiner.event("announced");
     let said = joiner.interrupt();
     assert!(said.contains("warning: a has a mean of") && said.contains("dropped 1 row"), "{said}");

@@ -23,7 +23,7 @@ impl Passes {
             Shape::Gpt(shape) => of_text(&LanguageShape::whole(Family::Gpt(*shape))),
             Shape::Llama(shape) => of_text(&LanguageShape::whole(Family::Decoder((*shape).into()))),
             Shape::Language(shape) => of_text(shape),
-            Shape::Mlp(shape) => Passes::Mlp(cpu::Mlp::new(shape, samples)),
+            Shape::Mlp(shape) => Passes::Mlp(cpu::Mlp::new(shape, trained.members(), samples)),
             Shape::Cnn(shape) => Passes::Cnn(Box::new(cpu::Cnn::new(shape, samples))),
             Shape::Logistic(_) => Passes::Logistic(cpu::Logistic),
         }

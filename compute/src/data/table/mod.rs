@@ -23,6 +23,7 @@ use crate::rng;
 use content::Content;
 use parts::Parts;
 use rand_chacha::rand_core::Rng;
+use std::borrow::Cow;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -102,18 +103,42 @@ pub fn with_labels(paths: &[PathBuf]) -> Vec<PathBuf> {
     all
 }
 
+/// Turns a row's stored values into a model's inputs, which may be many more.
+pub trait Expand: std::fmt::Debug + Send + Sync {
+    /// Appends the inputs of one row.
+    fn expand(&self, values: &[f32], into: &mut Vec<f32>);
+}
+
+/// Some rows of a table, as a model takes them.
+#[derive(Debug)]
+pub struct Rows<'a> {
+    /// (rows, inputs)
+    pub features: Cow<'a, [f32]>,
+    /// One for each row.
+    pub labels: &'a [u32],
+}
+
+impl Rows<'_> {
+    /// The same as a batch.
+    #[must_use]
+    pub fn batch(&self) -> Batch<'_> {
+        Batch::Rows { features: &self.features, labels: self.labels }
+    }
+}
+
 /// Rows of features, each with a label.
 #[derive(Debug)]
 pub struct Table {
-    /// (rows, inputs): those for training first.
+    /// Equally many for each row: those for training first. Without an expansion they are the inputs.
     features: Vec<f32>,
+    expansion: Option<Box<dyn Expand>>,
     labels: Vec<u32>,
     shape: RowShape,
     /// Rows for training.
     training: usize,
     /// The rows of an epoch with oversampling. If it is empty, each row occurs once.
     repeated: Vec<u32>,
-    /// Where each record of the training rows ends. If it is empty, each row is a record.
+    /// Where each record ends. If it is empty, each row is a record.
     record_ends: Vec<u32>,
     files: Vec<(PathBuf, u64)>,
     split: Split,
@@ -177,26 +202,37 @@ impl Table {
             (features, labels) = permuted(&features, &labels, shape.inputs, &shuffled(found));
         }
         let (training, repeated, record_ends) = (split.training(found), Vec::new(), Vec::new());
-        Ok(Table { features, labels, shape, training, repeated, record_ends, files: Vec::new(), split, seed })
+        Ok(Table {
+            features,
+            expansion: None,
+            labels,
+            shape,
+            training,
+            repeated,
+            record_ends,
+            files: Vec::new(),
+            split,
+            seed,
+        })
     }
 
-    /// Makes a table from rows that are split already. The training rows come first, and form records that end at
-    /// `record_ends`. The others are for validation.
+    /// Makes a table from stored values that are split already. The rows form records that end at `record_ends`. The first `training`
+    /// rows are for training, and the others for validation.
     ///
     /// # Panics
-    /// If the lengths do not match, or either side has no rows.
+    /// If either side has no rows.
     #[must_use]
     pub fn of_records(
-        features: Vec<f32>,
+        (features, expansion): (Vec<f32>, Box<dyn Expand>),
         labels: Vec<u32>,
-        record_ends: Vec<u32>,
+        (record_ends, training): (Vec<u32>, usize),
         shape: RowShape,
         seed: [u8; 32],
     ) -> Table {
-        let training = record_ends.last().map_or(0, |end| *end as usize);
-        assert!((1..labels.len()).contains(&training) && features.len() == labels.len() * shape.inputs);
+        assert!((1..labels.len()).contains(&training));
         Table {
             features,
+            expansion: Some(expansion),
             labels,
             shape,
             training,
@@ -211,7 +247,13 @@ impl Table {
     /// The number of records among the training rows. A record is a row, or all rows of one subject.
     #[must_use]
     pub fn records(&self) -> usize {
-        if self.record_ends.is_empty() { self.training } else { self.record_ends.len() }
+        self.record_of(self.training)
+    }
+
+    /// The number of records among the first `rows` of the validation rows.
+    #[must_use]
+    pub fn validation_records(&self, rows: usize) -> usize {
+        rows.checked_sub(1).map_or(0, |last| self.record_of(self.training + last) + 1 - self.records())
     }
 
     /// The rows of a record.
@@ -219,12 +261,12 @@ impl Table {
     /// # Panics
     /// If there is no such record.
     #[must_use]
-    pub fn record(&self, index: usize) -> Batch<'_> {
+    pub fn record(&self, index: usize) -> Range<usize> {
         let end = |records: usize| match records.checked_sub(1) {
             Some(last) if !self.record_ends.is_empty() => self.record_ends[last] as usize,
             _ => records,
         };
-        self.rows(end(index)..end(index + 1))
+        end(index)..end(index + 1)
     }
 
     /// Oversamples the rows of rare classes, up to twenty times per epoch, until all classes are about equally
@@ -284,6 +326,7 @@ impl Table {
         let shape = RowShape { inputs: rows.inputs, classes };
         Ok(Table {
             features: rows.features,
+            expansion: None,
             labels: rows.labels,
             shape,
             training,
@@ -318,9 +361,25 @@ impl Table {
     /// # Panics
     /// If the range is out of bounds.
     #[must_use]
-    pub fn rows(&self, rows: Range<usize>) -> Batch<'_> {
-        let places = rows.start * self.shape.inputs..rows.end * self.shape.inputs;
-        Batch::Rows { features: &self.features[places], labels: &self.labels[rows] }
+    pub fn rows(&self, rows: Range<usize>) -> Rows<'_> {
+        let mut features = Cow::Borrowed(self.stored(rows.clone()));
+        if self.expansion.is_some() {
+            let mut inputs = Vec::with_capacity(rows.len() * self.shape.inputs);
+            rows.clone().for_each(|row| self.append(row, &mut inputs));
+            features = Cow::Owned(inputs);
+        }
+        Rows { features, labels: &self.labels[rows] }
+    }
+
+    /// The labels of all rows, in storage order.
+    #[must_use]
+    pub fn labels(&self) -> &[u32] {
+        &self.labels
+    }
+
+    fn stored(&self, rows: Range<usize>) -> &[f32] {
+        let width = self.features.len() / self.labels.len();
+        &self.features[rows.start * width..rows.end * width]
     }
 
     fn validation(&self) -> Range<usize> {
@@ -340,7 +399,7 @@ impl Table {
         self.repeated.get(place).map_or(place, |row| *row as usize)
     }
 
-    /// The record that a training row belongs to.
+    /// The record that a row belongs to.
     pub(super) fn record_of(&self, row: usize) -> usize {
         if self.record_ends.is_empty() {
             row
@@ -354,9 +413,12 @@ impl Table {
         self.validation().start + index as usize
     }
 
-    /// Features and label of a row.
-    pub(super) fn row(&self, row: usize) -> (&[f32], u32) {
-        (&self.features[row * self.shape.inputs..(row + 1) * self.shape.inputs], self.labels[row])
+    /// Appends the inputs of a row.
+    pub(super) fn append(&self, row: usize, into: &mut Vec<f32>) {
+        match &self.expansion {
+            Some(expansion) => expansion.expand(self.stored(row..row + 1), into),
+            None => into.extend_from_slice(self.stored(row..row + 1)),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use std::path::Path;
 
 use crate::columnar::Columnar;
 use crate::content::{Text, starts_of};
+use crate::decoding::TextEncoding;
 use crate::error::TableError;
 pub use files::{Files, Split};
 use json::Json;
@@ -87,6 +88,7 @@ pub struct Contents {
 pub struct Source<'a> {
     path: &'a Path,
     container: Container,
+    encoding: TextEncoding,
 }
 
 enum Container {
@@ -103,7 +105,7 @@ impl<'a> Source<'a> {
     ///
     /// # Errors
     /// Fails if it cannot hold a dataset. The error names its type and a remedy.
-    pub fn open(path: &'a Path) -> Result<Source<'a>, TableError> {
+    pub fn open(path: &'a Path, encoding: TextEncoding) -> Result<Source<'a>, TableError> {
         let start = starts_of(path)?;
         let no = |reason: &str| Err(TableError::file(path, reason));
         let container = match &start[..] {
@@ -121,7 +123,7 @@ impl<'a> Source<'a> {
                 return no("unsupported compression: decompress the file first, or use gzip or zstd");
             }
             _ => {
-                let text = Text::of_texts(path)?;
+                let text = Text::of_texts(path, encoding)?;
                 match Objects::of(&text, path)? {
                     Some(objects) => Container::Objects(objects),
                     None if files::DELIMITED.contains(&&*files::extension(path)) => {
@@ -131,7 +133,7 @@ impl<'a> Source<'a> {
                 }
             }
         };
-        Ok(Source { path, container })
+        Ok(Source { path, container, encoding })
     }
 
     /// Whether it is plain text that needs no conversion.
@@ -163,7 +165,7 @@ impl<'a> Source<'a> {
                 source.read_as(columns, &|| ignores_case, &mut Contents::default(), &mut |_| Ok(()))
             };
             // This source is in the middle of the file.
-            Source::open(self.path).and_then(read).is_ok()
+            Source::open(self.path, self.encoding).and_then(read).is_ok()
         };
         !is_valid(false) || is_valid(true)
     }

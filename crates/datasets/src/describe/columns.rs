@@ -4,18 +4,17 @@ use std::cmp::Reverse;
 
 use driftless_protocol::agreed::manifest::{Kind, Schema};
 
-use super::codes::{self, Code, Codes};
-use super::{Table, names};
+use super::codes::{Code, Codes};
+use super::{Roles, Table, names};
 use crate::disclosure::MIN_RECORDS;
-use crate::error::{CellError, TableError};
-use crate::sheet::Sheet;
+use crate::error::{CellError, TableError, count};
+use crate::marks::EXACT_INTEGERS;
+use crate::survey::Column;
 
 /// A shared table lists all values of a column that has at most this many.
 const FEW: usize = 64;
 /// Otherwise it lists those that have this many rows.
 const FREQUENT: u64 = 5;
-/// The most categories that are listed.
-pub(crate) const LISTED: usize = 256;
 /// The most different numbers of a column that also holds words, such as 0, 1, 2 and 3+.
 const GRADES: usize = 16;
 /// A column that is named like an identifier and has at most this many values is a category, such as a ward.
@@ -38,49 +37,45 @@ impl Verdict {
     }
 }
 
-/// What the survey shows of a column.
-enum Survey {
-    Decided(Verdict),
-    /// Its values must be counted: words or codes, ...
-    Categories,
-    /// ... or integers that may be identifiers.
-    Integers,
+/// Reads limits such as `> 89` as numbers, where a column has no other words and too many values to be grades. Returns notes.
+pub(super) fn accept_limits(columns: &mut [Column], names: &[String], roles: &Roles) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (at, column) in columns
+        .iter_mut()
+        .enumerate()
+        .filter(|(_, column)| column.limits > 0 && column.limits == column.others)
+    {
+        let are_many = column.few.as_ref().is_none_or(|few| few.len() > GRADES);
+        if column.dates.count == 0 && (are_many || roles.numeric.contains(&at)) {
+            let (rows, first) = (count(column.limits, "row"), column.odd.take().unwrap_or_default().1);
+            notes.push(format!(
+                "note: {} is a limit such as {first:?} in {rows}, which counts as that number",
+                names[at]
+            ));
+            column.accept_limits();
+        }
+    }
+    notes
 }
 
 impl Table<'_> {
     /// The verdict on each column but the label, with its index.
-    pub(super) fn verdicts(
-        &self,
-        sheets: &[Sheet],
-        label: usize,
-    ) -> Result<Vec<(usize, Verdict)>, TableError> {
-        let columns = (0..self.columns.len()).filter(|at| *at != label);
-        let surveys: Vec<(usize, Survey)> =
-            columns.map(|at| Ok((at, self.survey(at)?))).collect::<Result<_, TableError>>()?;
-        let undecided = surveys.iter().filter(|(_, survey)| !matches!(survey, Survey::Decided(_)));
-        let has_words = |at: usize| self.columns[at].others > 0 || self.roles.categorical.contains(&at);
-        let undecided: Vec<(usize, bool)> = undecided.map(|(at, _)| (*at, has_words(*at))).collect();
-        let mut counted = codes::count(sheets, &undecided, self.roles.group)?.into_iter();
-        let verdict = |(at, survey)| match survey {
-            Survey::Decided(verdict) => (at, verdict),
-            Survey::Categories => (at, self.categories(at, &counted.next().unwrap_or_default())),
-            Survey::Integers => (at, self.integers(at, &counted.next().unwrap_or_default())),
-        };
-        Ok(surveys.into_iter().map(verdict).collect())
+    pub(super) fn verdicts(&self, label: usize) -> Result<Vec<(usize, Verdict)>, TableError> {
+        (0..self.columns.len()).filter(|at| *at != label).map(|at| Ok((at, self.verdict(at)?))).collect()
     }
 
     fn numbers(&self, at: usize) -> Verdict {
         Verdict::keep(Kind::Number(self.scale_by(self.options.scaling, &self.moments[at])))
     }
 
-    fn survey(&self, at: usize) -> Result<Survey, TableError> {
+    fn verdict(&self, at: usize) -> Result<Verdict, TableError> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         let (numbers, dates) = (column.numbers.count, column.dates.count);
         let is_numeric = self.roles.numeric.contains(&at);
         let verdict = match numbers == column.filled {
             _ if self.roles.ignored.contains(&at) => Verdict::leave_out("it is named by --ignore"),
             _ if self.roles.group == Some(at) => Verdict::keep(Kind::Group),
-            _ if self.roles.categorical.contains(&at) => return Ok(Survey::Categories),
+            _ if self.roles.categorical.contains(&at) => self.categories(at, &self.codes(at)),
             _ if column.filled == 0 => Verdict::leave_out(self.sheet.why_empty()),
             true if is_numeric || column.has_fractions && !names::is_code(name) => self.numbers(at),
             true if self.sheet.has_header()
@@ -91,11 +86,15 @@ impl Table<'_> {
                 Verdict::leave_out("it is a row counter")
             }
             true if self.options.keeps_all_numbers() => self.numbers(at),
-            true if names::is_code(name) => return Ok(Survey::Categories),
+            true if names::is_code(name) => self.categories(at, &self.codes(at)),
             true => {
                 let is_varied = column.few.as_ref().is_none_or(|few| 10 * few.len() as u64 >= 9 * numbers);
-                match is_varied || names::is_personal(name) || names::is_identifier(name) {
-                    true => return Ok(Survey::Integers),
+                match is_varied
+                    || column.numbers.most >= EXACT_INTEGERS
+                    || names::is_personal(name)
+                    || names::is_identifier(name)
+                {
+                    true => self.integers(at, &self.codes(at)),
                     false => self.numbers(at),
                 }
             }
@@ -103,7 +102,7 @@ impl Table<'_> {
                 Verdict::keep(Kind::Date(self.scale(&self.moments[at])))
             }
             false if !is_numeric && (numbers + dates == 0 || self.mixes_codes(at)) => {
-                return Ok(Survey::Categories);
+                self.categories(at, &self.codes(at))
             }
             false => {
                 let (line, text) = column.odd.clone().unwrap_or_default();
@@ -114,7 +113,7 @@ impl Table<'_> {
                 return Err(self.cell(line, error));
             }
         };
-        Ok(Survey::Decided(verdict))
+        Ok(verdict)
     }
 
     /// Whether a column with both numbers and words holds codes, and not measurements with typos or remarks.
@@ -139,6 +138,10 @@ impl Table<'_> {
         if let Some(verdict) = self.identifier(at, codes, "--numeric") {
             return verdict;
         }
+        let would_merge = column.few.as_ref().is_some_and(|few| few.len() < codes.distinct());
+        if codes.repeat() && (would_merge || names::is_identifier(name)) {
+            return self.categories(at, codes);
+        }
         let is_unique = codes.rows >= 20 && codes.sorted().iter().all(|code| code.rows == 1);
         // Measurements are spread more thinly than serial numbers, and vary more than phone or account numbers.
         let (least, most) = (column.numbers.least, column.numbers.most);
@@ -161,7 +164,10 @@ impl Table<'_> {
             || codes.sorted().iter().filter(|code| names::looks_personal(code.name())).count();
         let reason = if distinct > 2 && names::is_personal(name) {
             "its name says that it identifies people"
-        } else if names::is_identifier(name) && (distinct > KINDS || (distinct > 2 && !codes.repeat())) {
+        } else if names::is_identifier(name)
+            && !names::is_code(name)
+            && (distinct > KINDS || (distinct > 2 && !codes.repeat()))
+        {
             "its name says that it is an identifier"
         } else if self.options.private && distinct >= 8 && 10 * personal_values() >= 9 * distinct {
             "its values look like people's names"
@@ -203,7 +209,7 @@ impl Table<'_> {
             .enumerate()
             .collect();
         listed.sort_by_key(|(_, code)| Reverse(code.rows));
-        listed.truncate(LISTED);
+        listed.truncate(Schema::MAX_CATEGORIES - 1);
         listed.sort_by_key(|(position, _)| *position);
         let covered: u64 = listed.iter().map(|(_, code)| code.rows).sum();
         let mut names: Vec<String> = listed.iter().map(|(_, code)| code.name().to_owned()).collect();
@@ -214,6 +220,13 @@ impl Table<'_> {
             1 if covered > 0 => Verdict::leave_out("it is the same in all rows"),
             many if many > 1 && (is_named || 10 * covered >= codes.rows) => {
                 Verdict::keep(Kind::Category(names))
+            }
+            _ if let Some(unit) = codes.sorted().first().and_then(|code| names::unit(code.name()))
+                && codes.sorted().iter().all(|code| names::unit(code.name()).is_some()) =>
+            {
+                Verdict::leave_out(format!(
+                    "its numbers are written with a unit, such as {unit:?}; remove that from the cells to use them"
+                ))
             }
             _ => {
                 let unit = self.unit();

@@ -6,7 +6,7 @@ use super::Table;
 use crate::categories::Categories;
 use crate::cell::Cell;
 use crate::error::{CellError, TableError, some};
-use crate::marks::Mark;
+use crate::marks::{EXACT_INTEGERS, Mark};
 use crate::matching::usual_labels;
 use crate::{spelling, survey};
 
@@ -73,7 +73,14 @@ impl Table<'_> {
             if many || few.iter().any(|number| number.fract() != 0.0) {
                 return None;
             }
-            classes.extend(few.iter().map(f32::to_string));
+            match column.numbers.most < EXACT_INTEGERS {
+                true => classes.extend(few.iter().map(f32::to_string)),
+                false => {
+                    let codes = super::codes::count(column, false, self.records);
+                    let names = codes.sorted().into_iter().map(|code| code.name().to_owned());
+                    classes.extend(names.filter(|name| crate::number::plain(name).is_some()));
+                }
+            }
         }
         column.words.as_ref()?;
         let mut words = column.spellings();

@@ -7,6 +7,7 @@ mod names;
 mod rare;
 mod subjects;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
@@ -14,10 +15,10 @@ use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Sch
 use crate::disclosure::MIN_RECORDS;
 use crate::error::{CellError, TableError};
 use crate::matching::named;
+use crate::moments::Moments;
 use crate::reading::{Dialect, Reading};
 use crate::sheet::Sheet;
-use crate::survey::{self, Moments, survey};
-pub(crate) use columns::LISTED;
+use crate::survey::{self, survey};
 use columns::Verdict;
 
 /// How numbers are scaled.
@@ -61,6 +62,8 @@ pub struct SchemaOptions {
     pub private: bool,
     /// Whether a table that marks missing values with `?` has them filled, instead of refused.
     pub fills_question_marks: bool,
+    /// Whether a number that looks like a code for a missing value is taken as it is.
+    pub accepts_values: bool,
     /// Whether this is one of several sites, so that what is constant here is described too. The result is then no valid schema.
     pub is_summary: bool,
 }
@@ -84,6 +87,8 @@ pub struct Described {
     pub rows: u64,
     /// The columns that were dropped.
     pub left_out: Vec<LeftOut>,
+    /// In a private table, the quantiles of each numeric column that has enough values.
+    pub quantiles: BTreeMap<String, Vec<f32>>,
 }
 
 /// A column that is not used as a feature.
@@ -107,26 +112,43 @@ pub fn describe(
     let sheets: Vec<Sheet> = paths.iter().map(|path| Sheet::open(path, reading)).collect::<Result<_, _>>()?;
     let first = sheets.first().ok_or(TableError::NoFiles)?;
     let mut roles = Roles::find(first, options)?;
+    let (rows, mut columns) = survey(&sheets)?;
     // Groups came with the dialect of rules 6.
-    if options.group.is_none() && reading.dialect == Dialect::Rules6 {
-        roles.group = subjects::find(&sheets, &roles, options)?;
+    if options.group.is_none() && reading.dialect != Dialect::Rules5 {
+        roles.group = subjects::find(first, (&columns, rows), &roles, options)?;
         roles.ignored.retain(|at| roles.group != Some(*at));
     }
-    let (rows, columns) = survey(&sheets, &roles.unsurveyed())?;
+    roles.unsurveyed().into_iter().for_each(|at| columns[at].forget_statistics());
+    if let Some((_, error)) =
+        columns.iter_mut().filter_map(|column| column.error.take()).min_by_key(|(row, _)| *row)
+    {
+        return Err(error);
+    }
+    let mut advice = columns::accept_limits(&mut columns, first.names(), &roles);
+    let records = codes::records(roles.group.map(|at| &columns[at]), rows);
     let fills = options.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
     let options = &SchemaOptions { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
-    let moments = match options.private {
-        true => rare::disclosed_moments(&sheets, &columns, roles.group)?,
-        false => columns
-            .iter()
-            .map(|column| if column.numbers.count > 0 { column.numbers } else { column.dates })
-            .collect(),
+    let statistics = |column: &survey::Column| match options.private {
+        true => rare::disclosed(column, &records, roles.group.is_some()),
+        false => (if column.numbers.count > 0 { column.numbers } else { column.dates }, Vec::new()),
     };
-    let table = Table { sheet: first, rows, columns: &columns, moments: &moments, options, roles: &roles };
+    let (moments, points): (Vec<_>, Vec<_>) = columns.iter().map(statistics).unzip();
+    let table = Table {
+        sheet: first,
+        rows,
+        columns: &columns,
+        records: &records,
+        moments: &moments,
+        options,
+        roles: &roles,
+    };
     let at = table.label()?;
     let mut label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
-    let (mut described, mut left_out, mut advice) = (Vec::new(), Vec::new(), Vec::new());
-    advice.extend(table.hide_rare_classes(&sheets, at, &mut label.holds)?);
+    let (mut described, mut left_out, mut quantiles) = (Vec::new(), Vec::new(), BTreeMap::new());
+    if matches!(label.holds, Target::Value(_)) {
+        table.check_missing_codes(at)?;
+    }
+    advice.extend(table.hide_rare_classes(at, &mut label.holds)?);
     advice.extend(names::survival_warning(first.names(), at));
     let is_sparse = |at: usize| options.private && moments[at].count == 0;
     let too_few = format!(
@@ -139,7 +161,7 @@ pub fn describe(
             format!("the label {} cannot be used: {too_few}", label.name),
         ));
     }
-    for (position, Verdict { holds, advice: more }) in table.verdicts(&sheets, at)? {
+    for (position, Verdict { holds, advice: more }) in table.verdicts(at)? {
         let name = first.names()[position].clone();
         advice.extend(more);
         // What one site ignores must be absent from its summary, so that no other site's description brings it back.
@@ -151,11 +173,18 @@ pub fn describe(
         }) {
             Ok(holds) => {
                 table.check_missing_values(position, &holds)?;
+                if let Some(scale) = holds.scale().filter(|scale| scale.spread > 0.0) {
+                    table.check_missing_codes(position)?;
+                    quantiles.extend(
+                        (!points[position].is_empty())
+                            .then(|| (name.clone(), crate::bins::rounded(&points[position], scale))),
+                    );
+                }
                 described.push(Column { name, holds });
             }
             Err(reason) => {
                 // Other files are matched by position, so the schema must show how many columns there are.
-                if position + 1 == columns.len() && !first.has_header() && reading.dialect == Dialect::Rules6
+                if position + 1 == columns.len() && !first.has_header() && reading.dialect != Dialect::Rules5
                 {
                     described.push(Column { name: name.clone(), holds: Kind::Ignored });
                 }
@@ -175,7 +204,7 @@ pub fn describe(
     if !options.is_summary {
         schema.check()?;
     }
-    Ok((Described { schema, rows, left_out }, advice))
+    Ok((Described { schema, rows, left_out, quantiles }, advice))
 }
 
 /// The indices of the columns that the user named.
@@ -239,6 +268,8 @@ struct Table<'a> {
     sheet: &'a Sheet,
     rows: u64,
     columns: &'a [survey::Column],
+    /// The record of each row.
+    records: &'a [u32],
     /// The only source of the columns' scales.
     moments: &'a [Moments],
     options: &'a SchemaOptions,
@@ -248,6 +279,27 @@ struct Table<'a> {
 impl Table<'_> {
     fn cell(&self, line: u64, error: CellError) -> TableError {
         TableError::cell(self.sheet.path(), line, error)
+    }
+
+    /// The values of a column as categories.
+    fn codes(&self, at: usize) -> codes::Codes {
+        let column = &self.columns[at];
+        codes::count(column, column.others > 0 || self.roles.categorical.contains(&at), self.records)
+    }
+
+    fn check_missing_codes(&self, at: usize) -> Result<(), TableError> {
+        let column = &self.columns[at];
+        match column
+            .missing_codes
+            .refusal(&self.sheet.names()[at], column.numbers.count)
+            .filter(|_| !self.options.accepts_values)
+        {
+            Some(reason) => Err(TableError::file(
+                self.sheet.path(),
+                format!("{reason}. If it is a measurement, give --accept-values"),
+            )),
+            None => Ok(()),
+        }
     }
 
     fn check_missing_values(&self, at: usize, kind: &Kind) -> Result<(), TableError> {
@@ -286,12 +338,16 @@ impl Table<'_> {
         }
     }
 
-    /// The mean and standard deviation of a column.
+    /// The centre and the scale of a column: its mean, and its standard deviation or more.
     ///
-    /// The standard deviation is at least a tenth of the range, because other sites may have more varied values.
+    /// The scale is at least a tenth of the range, because other sites may have more varied values. In a sparse column it is at least
+    /// the usual value, since its few values would otherwise outweigh all other columns.
     fn scale(&self, numbers: &Moments) -> Scale {
         let range = f64::from(numbers.most) - f64::from(numbers.least);
-        let scale = rounded(numbers.mean(), numbers.deviation().max(self.extreme(range / 10.0, f64::floor)));
+        let scale = rounded(
+            numbers.mean(),
+            numbers.deviation().max(self.extreme(range / 10.0, f64::floor)).max(numbers.sparse_step()),
+        );
         if self.options.is_summary && range == 0.0 {
             Scale { middle: numbers.least, spread: 0.0 }
         } else {

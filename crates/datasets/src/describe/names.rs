@@ -55,7 +55,8 @@ fn identifies<'a>(name: &str, mut kinds: impl Iterator<Item = &'a &'a str>) -> b
 
 /// Whether the name says that no two people share a value, as they may share a surname or an address.
 pub(super) fn is_subject(name: &str) -> bool {
-    identifies(name, PEOPLE.iter().chain(&["mrn", "ssn", "passport"]))
+    identifies(name, PEOPLE.iter().chain(&["mrn", "ssn", "passport", "record"]))
+        && words(name) != ["record"]
         && !words(name).concat().ends_with("name")
 }
 
@@ -76,7 +77,15 @@ pub(super) fn is_identifier(name: &str) -> bool {
 
 /// Whether the name says that the values are codes, whose order means nothing.
 pub(super) fn is_code(name: &str) -> bool {
-    words(name).last().is_some_and(|last| CODES.contains(&last.as_str()))
+    let words = words(name);
+    // The columns of codes in the OMOP data model end this way.
+    words.last().is_some_and(|last| CODES.contains(&last.as_str())) || words.concat().ends_with("conceptid")
+}
+
+/// The unit of a value such as `91.7 kg`.
+pub(super) fn unit(value: &str) -> Option<&str> {
+    let (number, unit) = value.split_at(value.find(|one: char| one.is_alphabetic() || one == '°')?);
+    crate::number::looks_like_one(number.trim_end()).then_some(unit)
 }
 
 /// Whether a value looks like a person's name or email address.

@@ -1,53 +1,35 @@
 //! The ten-row rule for what is not a category: a private schema shows no statistic and no class of fewer rows or groups.
 
-use std::collections::HashMap;
-
 use driftless_protocol::agreed::manifest::{Schema, Target};
 
-use super::{Table, codes};
+use super::Table;
+use crate::bins::quantiles;
 use crate::categories::Categories;
 use crate::cell::Cell;
 use crate::disclosure::{MIN_RECORDS, without_outliers};
-use crate::encode::group_of;
+use crate::encode::short_hash;
 use crate::error::{TableError, count};
 use crate::marks::Mark;
-use crate::matching::same_columns;
-use crate::sheet::Sheet;
-use crate::survey::{Column, Moments};
+use crate::moments::Moments;
+use crate::survey::Column;
 
-/// For each of the surveyed `columns`, the sums over those of its numbers or dates that a private schema may depend on.
-pub(super) fn disclosed_moments(
-    sheets: &[Sheet],
-    columns: &[Column],
-    group: Option<usize>,
-) -> Result<Vec<Moments>, TableError> {
-    let (mut values, mut records, mut row) = (vec![Vec::new(); columns.len()], HashMap::new(), 0);
-    for sheet in sheets {
-        let (positions, marks) = (same_columns(&sheets[0], sheet)?, Mark::all(sheet)?);
-        sheet.rows::<TableError>(&mut |_, cells| {
-            row += 1;
-            // The rows without a group may all be of one subject.
-            let record = group.map_or(row, |at| {
-                *records.entry(group_of(&cells[positions[at]], marks[positions[at]])).or_insert(row)
-            });
-            for ((values, column), at) in values.iter_mut().zip(columns).zip(&positions) {
-                let value = match (column.numbers.count, column.dates.count) {
-                    (1.., _) => marks[*at].number(&cells[*at], ""),
-                    (_, 1..) => marks[*at].date(&cells[*at], ""),
-                    _ => continue,
-                };
-                // The survey has reported any invalid cell.
-                values.extend(value.ok().flatten().map(|value| (record, value)));
-            }
-            Ok(())
-        })?;
+/// The sums over those of a column's numbers or dates that a private schema may depend on, and its quantiles before they are rounded.
+pub(super) fn disclosed(column: &Column, records: &[u32], has_groups: bool) -> (Moments, Vec<f64>) {
+    if column.numbers.count + column.dates.count == 0 {
+        return Default::default();
     }
-    let moments = |values: Vec<(u32, f32)>| {
-        let mut moments = Moments::default();
-        without_outliers(&values).into_iter().for_each(|value| moments.add(value));
-        moments
-    };
-    Ok(values.into_iter().map(moments).collect())
+    let cells = records.iter().zip(&column.cells).filter(|(_, cell)| !cell.value.is_nan());
+    let mut values: Vec<(u32, f32)> = cells.map(|(record, cell)| (*record, cell.value)).collect();
+    let (mut moments, mut kept) = (Moments::default(), without_outliers(&values));
+    kept.iter().for_each(|value| moments.add(*value));
+    if has_groups {
+        // Each group gives one of its values, at random.
+        values.sort_by_key(|(record, _)| *record);
+        let groups = values.chunk_by(|one, next| one.0 == next.0);
+        let drawn = groups.map(|group| group[short_hash(&group[0].0.to_le_bytes()) as usize % group.len()]);
+        kept = without_outliers(&drawn.collect::<Vec<_>>());
+    }
+    (moments, quantiles(kept))
 }
 
 impl Table<'_> {
@@ -59,7 +41,6 @@ impl Table<'_> {
     /// Merges the label's rare classes into `(other)`, unless the user has named them. Returns a note if there are any.
     pub(super) fn hide_rare_classes(
         &self,
-        sheets: &[Sheet],
         at: usize,
         target: &mut Target,
     ) -> Result<Option<String>, TableError> {
@@ -72,8 +53,8 @@ impl Table<'_> {
         if !self.options.private || self.options.one_vs_rest.is_some() || classes.iter().all(is_plain) {
             return Ok(None);
         }
-        let counted = codes::count(sheets, &[(at, self.columns[at].others > 0)], self.roles.group)?;
-        let frequent = counted.iter().flat_map(|codes| codes.sorted()).filter(|code| !code.is_rare());
+        let counted = self.codes(at);
+        let frequent = counted.sorted().into_iter().filter(|code| !code.is_rare());
         let shown = frequent.map(|code| code.name()).chain(self.options.classes.iter().map(String::as_str));
         let known = Categories::new(classes);
         let shown: Vec<u32> = shown.filter_map(|name| known.find(&Cell::Text(name), Mark::PLAIN)).collect();

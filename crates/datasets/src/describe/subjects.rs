@@ -4,28 +4,33 @@ use super::codes::{self, Codes};
 use super::{Roles, SchemaOptions, names};
 use crate::error::TableError;
 use crate::sheet::Sheet;
+use crate::survey::Column;
 
 /// A column with fewer values than this names kinds of subjects, and not the subjects.
 const MIN_SUBJECTS: usize = 5;
 
 /// The group column. It fails if only the user can tell which column that is.
 pub(super) fn find(
-    sheets: &[Sheet],
+    sheet: &Sheet,
+    (columns, rows): (&[Column], u64),
     roles: &Roles,
     options: &SchemaOptions,
 ) -> Result<Option<usize>, TableError> {
-    let all = sheets[0].names();
+    let all = sheet.names();
     let is_input =
         |at: &usize| roles.label == Some(*at) || roles.categorical.contains(at) || roles.numeric.contains(at);
     let free = (0..all.len()).filter(|at| !is_input(at));
     let (mut named, mut are_subjects): (Vec<usize>, _) =
         (free.clone().filter(|at| names::is_subject(&all[*at])).collect(), true);
     if named.is_empty() {
-        let identifies = |at: &usize| names::is_personal(&all[*at]) || names::is_identifier(&all[*at]);
+        let identifies = |at: &usize| {
+            names::is_personal(&all[*at]) || names::is_identifier(&all[*at]) && !names::is_code(&all[*at])
+        };
         (named, are_subjects) =
             (free.filter(|at| identifies(at) && !roles.ignored.contains(at)).collect(), false);
     }
-    let counted = codes::count(sheets, &named.iter().map(|at| (*at, false)).collect::<Vec<_>>(), None)?;
+    let records = codes::records(None, rows);
+    let counted: Vec<Codes> = named.iter().map(|at| codes::count(&columns[*at], false, &records)).collect();
     let is_candidate = |(at, codes): &(usize, Codes)| match are_subjects {
         _ if options.keeps_all_numbers() && codes.are_numbers() && !roles.ignored.contains(at) => false,
         true => codes.distinct() >= MIN_SUBJECTS && codes.has_duplicates(),
@@ -46,5 +51,5 @@ pub(super) fn find(
          another subject, give --group none",
         found.collect::<Vec<_>>().join(", and ")
     );
-    Err(TableError::file(sheets[0].path(), reason))
+    Err(TableError::file(sheet.path(), reason))
 }

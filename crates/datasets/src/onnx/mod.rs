@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use prost::Message;
 
-use crate::encode::LIMIT;
+use crate::inputs::LIMIT;
 use crate::reading::Reading;
 use crate::spelling::key;
 use format::{

@@ -23,7 +23,7 @@ pub fn for_session(
     manifest: &Manifest,
     blobs: &Path,
     paths: &[PathBuf],
-    columns: &[String],
+    (columns, encoding): (&[String], Option<crate::TextEncoding>),
     folder: &Path,
 ) -> Result<(Vec<PathBuf>, Vec<String>), DataError> {
     let listed = match manifest.data.held() {
@@ -39,9 +39,13 @@ pub fn for_session(
         if listed.is_empty() {
             return Ok((others, Vec::new()));
         }
-        let shared =
-            crate::write_shared(paths, schema, &crate::Reading::of(manifest, manifest.data.sheet()), folder)
-                .map_err(failed)?;
+        let shared = crate::write_shared(
+            paths,
+            schema,
+            &crate::Reading { encoding, ..crate::Reading::of(manifest, manifest.data.sheet()) },
+            folder,
+        )
+        .map_err(failed)?;
         return if is_listed(&shared) { Ok((vec![shared], Vec::new())) } else { Err(failed(OtherSamples)) };
     }
     let [tokenizer, companions] = [manifest.tokenizer.as_ref(), manifest.origin.companions()]
@@ -49,7 +53,10 @@ pub fn for_session(
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let features = manifest.features();
     let (dataset, is_old) = (
-        Dataset::new(&others, columns, reads)?.under(features).holding_out(manifest.validation),
+        Dataset::new(&others, columns, reads)?
+            .encoded_in(encoding)
+            .under(features)
+            .holding_out(manifest.validation),
         !features.token_datasets,
     );
     let Prepared { mut files, summary } =

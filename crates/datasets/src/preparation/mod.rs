@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use crate::TableError;
 use crate::datasets::{Contents, Example, Files, Rejection, Source, Split};
+use crate::decoding::TextEncoding;
 use crate::texts::unused_path;
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
@@ -33,6 +34,7 @@ use validation::{Amount, Chooser};
 pub struct Dataset<'a> {
     paths: &'a [PathBuf],
     columns: &'a [String],
+    encoding: TextEncoding,
     reads: Reads<'a>,
     tokenizer: Option<Tokenizer>,
     /// The chat template, or why conversations cannot be rendered.
@@ -87,6 +89,7 @@ impl<'a> Dataset<'a> {
         Ok(Dataset {
             paths,
             columns,
+            encoding: TextEncoding::default(),
             reads,
             tokenizer,
             template,
@@ -95,6 +98,11 @@ impl<'a> Dataset<'a> {
             held_out: None,
             validation: None,
         })
+    }
+
+    /// Reads text files in this encoding instead of UTF-8.
+    pub fn encoded_in(self, encoding: Option<TextEncoding>) -> Self {
+        Dataset { encoding: encoding.unwrap_or_default(), ..self }
     }
 
     /// Holds this out instead of the last tenth, unless the dataset has a validation split.
@@ -145,7 +153,7 @@ impl<'a> Dataset<'a> {
                 all.add(example);
                 Ok(())
             };
-            Source::open(file)
+            Source::open(file, self.encoding)
                 .and_then(|source| source.read(self.columns, &mut Contents::default(), count))
                 .map_err(failed)?;
         }
@@ -175,7 +183,7 @@ impl<'a> Dataset<'a> {
 
     /// Whether a file has anything but documents.
     fn file_has_prompts(&self, file: &Path) -> Result<bool, TableError> {
-        let (source, mut found) = (Source::open(file)?, false);
+        let (source, mut found) = (Source::open(file, self.encoding)?, false);
         if source.is_plain() {
             return Ok(false);
         }
@@ -213,8 +221,13 @@ impl<'a> Dataset<'a> {
 
     fn as_plain_text(&self, folder: &Path) -> Result<Prepared, DataError> {
         let mut summary = Summary::new(self.paths);
-        let files =
-            plain_text::plain_of(self.paths, self.columns, self.reads, folder, &mut summary.contents)?;
+        let files = plain_text::plain_of(
+            self.paths,
+            (self.columns, self.encoding),
+            self.reads,
+            folder,
+            &mut summary.contents,
+        )?;
         for path in self.paths {
             summary.add_files(Files::of(path).map_err(failed)?);
         }
@@ -276,7 +289,7 @@ impl<'a> Dataset<'a> {
                 add(Some(first), split)?;
                 rest.map_or(Ok(()), |rest| add(Some(rest), Split::Validation))
             };
-            Source::open(file)
+            Source::open(file, self.encoding)
                 .and_then(|source| source.read(self.columns, &mut contents, assign))
                 .map_err(failed)?;
             add(None, *split).map_err(|rejection| match rejection {

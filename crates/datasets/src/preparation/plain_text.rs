@@ -40,7 +40,13 @@ pub fn plain(
             continue;
         }
         let mut contents = Contents::default();
-        files.extend(plain_of(std::slice::from_ref(path), &[], reads, folder, &mut contents)?);
+        files.extend(plain_of(
+            std::slice::from_ref(path),
+            (&[], Default::default()),
+            reads,
+            folder,
+            &mut contents,
+        )?);
         let Files { read, skipped } = Files::of(path).map_err(|error| DataError::Other(error.into()))?;
         let unread = skipped.len() + read.iter().filter(|(_, split)| *split != Split::Training).count();
         if unread > 0 || contents.empty > 0 {
@@ -64,7 +70,7 @@ pub(super) fn is_listed(path: &Path, listed: &[DataFile]) -> bool {
 /// Converts the given columns of the files, and adds what was found to `contents`.
 pub(super) fn plain_of(
     paths: &[PathBuf],
-    columns: &[String],
+    (columns, encoding): (&[String], crate::TextEncoding),
     reads: Reads<'_>,
     folder: &Path,
     contents: &mut Contents,
@@ -81,6 +87,6 @@ pub(super) fn plain_of(
     };
     let between = tokenizer.as_ref().and_then(Tokenizer::end_of_text).unwrap_or(BETWEEN);
     let forms = Forms { between, chats: CHATS, chat: &chat };
-    let plain = |path: &PathBuf| texts::plain(path, columns, &forms, folder, contents);
+    let plain = |path: &PathBuf| texts::plain(path, columns, encoding, &forms, folder, contents);
     paths.iter().map(plain).collect::<Result<_, _>>().map_err(|error| DataError::Other(Box::new(error)))
 }

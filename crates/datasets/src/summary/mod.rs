@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::bins::add_bins;
 use crate::categories::Categories;
 use crate::cell::Cell;
-use crate::describe::{LISTED, rounded};
+use crate::describe::rounded;
 use crate::error::some;
 use crate::marks::Mark;
+use crate::mismatch::is_multiple;
 use crate::spelling::key;
 
 /// A site's weight is nearly all if it is above this share of the rows that one other site does not have.
@@ -53,10 +54,12 @@ struct Part<'a, T> {
 /// The schema of all sites, and a line for each way in which they differ.
 ///
 /// # Errors
-/// Fails if there is no summary, if the sites do not agree on the label or the group column, or if no valid schema remains.
-pub fn merge(sites: &[(String, Summary)]) -> Result<(Schema, Vec<String>), String> {
+/// Fails if there is no summary, if the sites do not agree on the label or the group column, if no valid schema remains,
+/// or if a column is plainly in two units, unless it `accepts_values`.
+pub fn merge(sites: &[(String, Summary)], accepts_values: bool) -> Result<(Schema, Vec<String>), String> {
     let (_, first) = sites.first().ok_or("there is no summary")?;
-    let (mut merger, mut names) = (Merger { sites, lines: Vec::new() }, Vec::<&String>::new());
+    let (mut merger, mut names) =
+        (Merger { sites, accepts_values, lines: Vec::new() }, Vec::<&String>::new());
     let label = merger.label(&first.schema.label.name)?;
     let described = sites.iter().flat_map(|(_, summary)| &summary.schema.columns).map(|column| &column.name);
     for new in described.chain(sites.iter().flat_map(|(_, summary)| summary.left_out.keys())) {
@@ -83,6 +86,7 @@ pub fn merge(sites: &[(String, Summary)]) -> Result<(Schema, Vec<String>), Strin
 
 struct Merger<'a> {
     sites: &'a [Site],
+    accepts_values: bool,
     lines: Vec<String>,
 }
 
@@ -127,7 +131,7 @@ impl<'a> Merger<'a> {
             all(&parts, |label| if let Target::Value(scale) = label.holds { Some(scale) } else { None });
         let holds = match (classes, scales) {
             (Some(classes), _) => Target::Classes(self.classes(name, &classes)?),
-            (_, Some(scales)) => Target::Value(self.scale(name, &scales, false)),
+            (_, Some(scales)) => Target::Value(self.scale(name, &scales, false)?),
             _ => {
                 let sites = names_of(&parts, |label| matches!(label.holds, Target::Classes(_)));
                 return Err(format!(
@@ -144,7 +148,7 @@ impl<'a> Merger<'a> {
         let named = |classes: &[String]| -> Vec<String> {
             classes.iter().filter(|class| *class != Schema::OTHER).cloned().collect()
         };
-        let mut classes = self.words(name, parts, Schema::MAX_WORDS);
+        let mut classes = self.words(name, parts, Schema::MAX_WORDS)?;
         let (all, lists) =
             (named(&classes).len(), parts.iter().map(|part| named(part.holds)).collect::<Vec<_>>());
         let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
@@ -214,7 +218,7 @@ impl<'a> Merger<'a> {
         Ok(match (words, all(&parts, |kind| kind.scale().filter(|_| kind.is_date() == is_date))) {
             (Some(words), _) => {
                 let listed: Vec<usize> = words.iter().map(|part| part.holds.len()).collect();
-                let words = self.words(name, &words, LISTED);
+                let words = self.words(name, &words, Schema::MAX_CATEGORIES)?;
                 if listed.iter().all(|own| *own > 1 && 2 * own <= words.len()) {
                     self.lines.push(format!(
                         "{name} may be coded in two ways; --map {name}:OWN=VALUE gives a value another name"
@@ -226,7 +230,7 @@ impl<'a> Merger<'a> {
                 (words.len() >= 2).then_some(Kind::Category(words))
             }
             (_, Some(scales)) => {
-                let scale = self.scale(name, &scales, is_date);
+                let scale = self.scale(name, &scales, is_date)?;
                 Some(if is_date { Kind::Date(scale) } else { Kind::Number(scale) })
             }
             _ if parts.iter().all(|part| *part.holds == Kind::Ignored) => Some(Kind::Ignored),
@@ -241,14 +245,19 @@ impl<'a> Merger<'a> {
         })
     }
 
-    /// The union of the sites' categories. Of more than `most`, those that most sites have are listed.
-    fn words(&mut self, name: &str, parts: &[Part<'_, &Vec<String>>], most: usize) -> Vec<String> {
+    /// The union of the sites' categories.  It fails if they are more than `most`.
+    fn words(
+        &mut self,
+        name: &str,
+        parts: &[Part<'_, &Vec<String>>],
+        most: usize,
+    ) -> Result<Vec<String>, String> {
         let mut found: BTreeMap<String, (&String, Vec<&str>)> = BTreeMap::new();
         let listed = parts.iter().flat_map(|part| part.holds.iter().map(|word| (part.site, word)));
         for (site, word) in listed.filter(|(_, word)| *word != Schema::OTHER) {
             found.entry(Mark::PLAIN.code(&Cell::Text(word)).0).or_insert((word, Vec::new())).1.push(site);
         }
-        let mut found: Vec<(&String, Vec<&str>)> = found.into_values().collect();
+        let found: Vec<(&String, Vec<&str>)> = found.into_values().collect();
         for part in parts.iter().filter(|_| parts.len() > 1) {
             let own =
                 found.iter().filter(|(_, sites)| *sites == [part.site]).map(|(word, _)| (*word).clone());
@@ -257,17 +266,19 @@ impl<'a> Merger<'a> {
                 (!own.is_empty()).then(|| format!("{name}: only {} lists {}", part.site, some(&own))),
             );
         }
-        let has_other =
-            found.len() >= most || parts.iter().any(|part| Categories::new(part.holds).other.is_some());
         if found.len() >= most {
-            found.sort_by_key(|(_, sites)| std::cmp::Reverse(sites.len()));
-            found.truncate(most - 1);
+            return Err(format!(
+                "{name} has {} values at all sites, but the limit is {}; join similar ones, or summarize with --ignore",
+                found.len(),
+                most - 1
+            ));
         }
-        found
+        let has_other = parts.iter().any(|part| Categories::new(part.holds).other.is_some());
+        Ok(found
             .into_iter()
             .map(|(word, _)| word.clone())
             .chain(has_other.then(|| Schema::OTHER.into()))
-            .collect()
+            .collect())
     }
 
     /// Leaves out noisy statistics that are far from those of the site with the median scale, by rows.
@@ -291,8 +302,8 @@ impl<'a> Merger<'a> {
         near
     }
 
-    /// The mean and the standard deviation of the pooled rows.
-    fn scale(&mut self, name: &str, parts: &[Part<'_, Scale>], is_date: bool) -> Scale {
+    /// The centre and the scale of the pooled rows.
+    fn scale(&mut self, name: &str, parts: &[Part<'_, Scale>], is_date: bool) -> Result<Scale, String> {
         let parts = self.plausible(name, parts);
         let rows: f64 = parts.iter().map(|part| part.rows as f64).sum();
         let mean = |of: &dyn Fn(f64, f64) -> f64| {
@@ -308,11 +319,20 @@ impl<'a> Merger<'a> {
         };
         let varied = || parts.iter().filter(|part| part.holds.spread > 0.0);
         let text = |value: f32| if is_date { Cell::Date(value.into()).to_text() } else { value.to_string() };
-        let mut pairs = varied().flat_map(|one| varied().map(move |other| (one, other)));
-        if let Some((one, other)) = pairs.find(|(one, other)| is_unlike(one.holds, other.holds)) {
+        let pairs = || varied().flat_map(|one| varied().map(move |other| (one, other)));
+        let is_exact = |part: &Part<'_, Scale>| !part.noise && !is_date && !self.accepts_values;
+        let plain = pairs()
+            .find(|(one, other)| is_exact(one) && is_exact(other) && is_multiple(one.holds, other.holds));
+        if let Some((one, other)) =
+            plain.or_else(|| pairs().find(|(one, other)| is_unlike(one.holds, other.holds)))
+        {
             let [one, other] = [one, other]
                 .map(|part| format!("{} ± {} in {}", text(part.holds.middle), part.holds.spread, part.site));
-            self.lines.push(format!("{name} is {one}, and {other}; check its unit"));
+            let line = format!("{name} is {one}, and {other}; check its unit");
+            if plain.is_some() {
+                return Err(format!("{line}. To use the values as they are, give --accept-values"));
+            }
+            self.lines.push(line);
         }
         for part in parts.iter().filter(|part| part.holds.spread == 0.0 && spread > 0.0) {
             self.lines.push(format!(
@@ -321,7 +341,9 @@ impl<'a> Merger<'a> {
                 part.site
             ));
         }
-        rounded(middle, spread)
+        // Sites at which a sparse column is constant must not lower its scale.
+        let least = varied().map(|part| part.holds.spread).reduce(f32::min).unwrap_or(0.0);
+        Ok(rounded(middle, spread.max(least.into())))
     }
 
     /// The quantiles of a column at all sites, each with the number of rows that it stands for.

@@ -20,6 +20,10 @@ fn words(words: &[&str]) -> Kind {
     Kind::Category(words.iter().map(|word| (*word).into()).collect())
 }
 
+fn merged(sites: &[(String, Summary)]) -> Result<(Schema, Vec<String>), String> {
+    merge(sites, true)
+}
+
 #[test]
 fn scales_are_pooled_categories_are_joined_and_differences_are_named() {
     let a = [
@@ -29,7 +33,7 @@ fn scales_are_pooled_categories_are_joined_and_differences_are_named() {
         ("bmi", number(25.0, 4.0)),
     ];
     let b = [("Age", number(120.0, 30.0)), ("ward", words(&["North", "south"])), ("zip", words(&["a", "b"]))];
-    let (schema, lines) = merge(&[site("a", 100, &a), site("b", 100, &b)]).unwrap();
+    let (schema, lines) = merged(&[site("a", 100, &a), site("b", 100, &b)]).unwrap();
     // The variance is that within the sites plus that between them: 30^2 + 40^2.
     let columns: Vec<_> =
         schema.columns.iter().map(|column| (column.name.as_str(), column.holds.clone())).collect();
@@ -47,12 +51,12 @@ fn another_unit_a_dominant_site_and_a_missing_group_column_are_reported() {
     let weight =
         |name, rows, factor: f32| site(name, rows, &[("weight", number(75.0 * factor, 15.0 * factor))]);
     let (_, lines) =
-        merge(&[weight("a", 1000, 1.0), weight("b", 10_000, 2.2), weight("c", 50, 1.0)]).unwrap();
+        merged(&[weight("a", 1000, 1.0), weight("b", 10_000, 2.2), weight("c", 50, 1.0)]).unwrap();
     assert!(lines.contains(&"weight is 75 ± 15 in a, and 165 ± 33 in b; check its unit".into()), "{lines:?}");
     assert!(lines.iter().any(|line| line.starts_with("b has 99.5% of the rows outside of a")), "{lines:?}");
     let grouped = site("b", 10, &[("weight", number(1.0, 1.0)), ("patient", Kind::Group)]);
     assert!(
-        merge(&[weight("a", 10, 1.0), grouped]).unwrap_err().contains("not in a; summarize with --group")
+        merged(&[weight("a", 10, 1.0), grouped]).unwrap_err().contains("not in a; summarize with --group")
     );
 }
 
@@ -63,7 +67,7 @@ fn classes(lists: &[&str]) -> Result<String, String> {
         site.1.schema.label.holds = Target::Classes(list.split(' ').map(String::from).collect());
         site
     };
-    let Target::Classes(names) = merge(&lists.iter().map(with).collect::<Vec<_>>())?.0.label.holds else {
+    let Target::Classes(names) = merged(&lists.iter().map(with).collect::<Vec<_>>())?.0.label.holds else {
         panic!()
     };
     Ok(names.join(" "))
@@ -100,7 +104,7 @@ fn a_wild_noisy_scale_is_not_pooled_and_a_column_that_no_site_describes_is_named
         summary.noise = true;
         summary.left_out.insert("diagnosis".into(), "why".into());
     }
-    let (schema, lines) = merge(&sites).unwrap();
+    let (schema, lines) = merged(&sites).unwrap();
     assert_eq!(schema.columns[0].holds, number(2.0, 0.6));
     assert!(lines[0].starts_with("lactate in c is far from"), "{lines:?}");
     assert_eq!(lines[1], "diagnosis is left out, because no site describes it: why");

@@ -48,6 +48,21 @@ fn a_sheet_is_chosen_by_name() {
 }
 
 #[test]
+fn the_shared_copy_of_a_workbook_has_no_other_sheet() {
+    let (folder, schema) = (Folder::new(), infer(&visits(), &SchemaOptions::default()).unwrap().0.schema);
+    let copy = |files: &[PathBuf], name: &str| {
+        std::fs::read(
+            crate::write_shared(files, &schema, &Reading::default(), &folder.0.path().join(name)).unwrap(),
+        )
+        .unwrap()
+    };
+    assert_eq!(
+        copy(&fixture("visits.xlsx"), "workbook"),
+        copy(&[folder.file("visits.csv", visits())], "text")
+    );
+}
+
+#[test]
 fn rules_5_reads_percentages_as_written_and_none_as_missing() {
     let found = Folder::new().describe("a.csv", visits(), &gaps(Gaps::Filled)).unwrap();
     assert!(matches!(found.schema.columns[2].holds, Kind::Number(scale) if scale.middle > 20.0));

@@ -1,5 +1,6 @@
 //! Test fixtures: one table, and helpers that save it in many formats.
 
+mod clinical;
 mod columns;
 mod dialects;
 mod disclosure;
@@ -15,7 +16,19 @@ use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Gaps, Schema};
 
-use crate::{Described, Encoded, Profile, Reading, SchemaOptions, TableError, describe, read};
+use crate::{Described, Profile, Reading, SchemaOptions, TableError, describe};
+
+/// A table as a model gets it.
+#[derive(Debug, PartialEq)]
+struct Encoded {
+    features: Vec<f32>,
+    labels: Vec<u32>,
+}
+
+fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Encoded, TableError> {
+    let rows = crate::read(paths, schema, reading)?;
+    Ok(Encoded { features: rows.features(0..rows.labels.len()), labels: rows.labels })
+}
 
 /// Files in a folder of their own.
 struct Folder(tempfile::TempDir);

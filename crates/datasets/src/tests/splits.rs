@@ -2,22 +2,35 @@
 
 use std::collections::BTreeSet;
 
+use driftless_compute::Table;
 use driftless_protocol::agreed::manifest::Kind;
 
 use super::*;
-use crate::{Repeats, Split, split};
+use crate::{Dialect, Repeats, split};
 
-fn split_of(content: &str, schema: &Schema) -> Split {
+fn split_of(content: &str, schema: &Schema) -> Table {
     let folder = Folder::new();
-    split(&[folder.file("a.csv", content)], schema, &Reading::default(), [7; 32], Repeats::Together).unwrap()
+    let files = [folder.file("a.csv", content)];
+    let rows = crate::read(&files, schema, &Reading::default()).unwrap();
+    split(rows, &files[0], (schema, Dialect::Strict), [7; 32], Repeats::Together).unwrap()
+}
+
+/// The bits of each row's first input.
+fn firsts(table: &Table) -> Vec<u32> {
+    table
+        .rows(0..table.labels().len())
+        .features
+        .iter()
+        .step_by(table.shape().inputs)
+        .map(|value| value.to_bits())
+        .collect()
 }
 
 /// The first inputs of the training rows, and of the validation rows.
 fn sides(content: &str, schema: &Schema) -> [BTreeSet<u32>; 2] {
-    let Split { rows, record_ends } = split_of(content, schema);
-    let firsts: Vec<u32> =
-        rows.features.iter().step_by(schema.inputs()).map(|value| value.to_bits()).collect();
-    let (training, validation) = firsts.split_at(*record_ends.last().unwrap() as usize);
+    let table = split_of(content, schema);
+    let firsts = firsts(&table);
+    let (training, validation) = firsts.split_at(table.training_rows() as usize);
     [training, validation].map(|side| side.iter().copied().collect())
 }
 
@@ -43,8 +56,9 @@ fn a_subject_is_one_record_on_one_side() {
         infer(&table, &SchemaOptions { group: Some("patient".into()), ..private() }).unwrap().0.schema;
     let [training, validation] = sides(&table, &schema);
     assert!(training.is_disjoint(&validation) && training.len() + validation.len() == 100);
-    let expected: Vec<u32> = (1..=training.len() as u32).map(|records| 4 * records).collect();
-    assert_eq!(split_of(&table, &schema).record_ends, expected);
+    let rows = split_of(&table, &schema);
+    assert_eq!(rows.records(), training.len());
+    assert!((0..100).all(|record| rows.record(record) == (4 * record..4 * record + 4)));
 }
 
 #[test]
@@ -61,13 +75,10 @@ fn the_subjects_in_a_part_of_the_validation_rows_are_counted_exactly() {
     let table = lines("patient,height,age,label", 2500, |at| format!("P{0},{0}.5,{1}", at.isqrt(), rest(at)));
     let schema =
         infer(&table, &SchemaOptions { group: Some("patient".into()), ..private() }).unwrap().0.schema;
-    let (folder, Split { rows, record_ends }) = (Folder::new(), split_of(&table, &schema));
-    let profile = Profile::read(&[folder.file("a.csv", &table)], &schema, &Reading::default(), true).unwrap();
-    let heights = rows.features.iter().step_by(schema.inputs()).skip(*record_ends.last().unwrap() as usize);
-    let mut seen = BTreeSet::new();
-    for (height, count) in heights.zip(1..) {
-        seen.insert(height.to_bits());
-        assert_eq!(profile.records_in_validation_rows([7; 32], count), seen.len() as u64);
+    let (rows, mut seen) = (split_of(&table, &schema), BTreeSet::new());
+    for (height, count) in firsts(&rows).into_iter().skip(rows.training_rows() as usize).zip(1..) {
+        seen.insert(height);
+        assert_eq!(rows.validation_records(count), seen.len());
     }
     assert!(seen.len() > 1);
 }

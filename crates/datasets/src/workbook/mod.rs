@@ -105,7 +105,7 @@ impl Workbook {
     fn sheet(book: &mut Book<'_>, name: &str, limit: u64, dialect: Dialect) -> Result<Workbook, String> {
         let mut cells = filled_cells(book, name, limit)?;
         cells.sort_unstable_by_key(|(position, _)| *position);
-        if dialect == Dialect::Rules6 && !cells.is_empty() {
+        if dialect != Dialect::Rules5 && !cells.is_empty() {
             fill_merged(book, name, &mut cells, limit)?;
         }
         let columns = || cells.iter().map(|((_, column), _)| *column);

@@ -21,6 +21,8 @@ pub fn derive_extensions(manifest: &mut Manifest) {
     manifest.planned_link = features.planned_link.filter(|_| features.extensions);
     manifest.wide_statistics = manifest.statistics > 0 && manifest.method.codec() == Some(Codec::Masked);
     manifest.flexible_steps = features.extensions && features.flexible_steps;
+    manifest.keeps_minimum &= features.extensions && manifest.data.is_private();
+    manifest.whole_rosters &= features.extensions && manifest.method.codec() == Some(Codec::Masked);
     manifest.outer_gain &= takes_mean(manifest);
     manifest.forwarding &= manifest.combine.encoding().is_some();
     manifest.fast_voters &= features.extensions && manifest.may_have_fast_voters();

@@ -2,11 +2,12 @@
 //! [`decide`](crate::settings::decide).
 
 use driftless_protocol::agreed::manifest::{Admission, Manifest, Preset, Schema};
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::fedhyper::Follows;
 use driftless_protocol::method::{Clip, Combine, MethodName};
 use driftless_protocol::model::Model;
 
-use super::{Wanted, for_sites, site_codec, with_longer_steps};
+use super::{Wanted, for_sites, pooled, site_codec, with_longer_steps};
 use crate::TermsError;
 use crate::defaults::clip_for;
 use crate::presets::Overrides;
@@ -35,6 +36,8 @@ pub struct TableRequest {
     pub min_sites: u16,
     /// Whether the session has rules below 7, as only a scenario can ask.
     pub has_older_rules: bool,
+    /// Whether a pacing was given.
+    pub has_pacing: bool,
     is_private: bool,
 }
 
@@ -58,7 +61,14 @@ impl TableRequest {
     /// A request without differential privacy.
     #[must_use]
     pub fn new(overrides: Overrides, is_private: bool) -> TableRequest {
-        TableRequest { overrides, privacy: None, min_sites: 1, is_private, has_older_rules: false }
+        TableRequest {
+            overrides,
+            privacy: None,
+            min_sites: 1,
+            is_private,
+            has_older_rules: false,
+            has_pacing: false,
+        }
     }
 
     /// Whether numeric columns get bins. They are tuned for the sites' optimizer, and would make a linear model's weights hard to read.
@@ -67,15 +77,43 @@ impl TableRequest {
         !self.has_older_rules && self.is_for_sites() && matches!(model, Wanted::Mlp(_))
     }
 
+    /// The model for a table. It fails if the sizes that were given do not fit.
+    pub fn model(&self, wanted: &Wanted, schema: &Schema) -> Result<Model, String> {
+        match *wanted {
+            Wanted::Mlp(hidden) if self.sums_gradients() => Ok(pooled::model(schema, hidden)),
+            _ => wanted.for_table(schema),
+        }
+    }
+
+    /// Whether an MLP gets FedAdam. It has no local steps, compression or noise, so an option for those asks for another method.
+    fn sums_gradients(&self) -> bool {
+        let Overrides { method, period, codec, gamma, proximal, combine, .. } = self.overrides;
+        let is_open = method.is_none()
+            && period.is_none()
+            && gamma.is_none()
+            && proximal.is_none()
+            && combine.unwrap_or_default() == Combine::Mean;
+        let is_exact = matches!(codec, None | Some(Codec::F32 | Codec::Masked)) && self.privacy.is_none();
+        self.is_private && is_open && is_exact && !self.has_pacing && !self.has_older_rules
+    }
+
     /// The method that was given, or else the default for this model.
     #[must_use]
     pub fn method(&self, model: &Model) -> MethodName {
-        let default = if self.defaults_to_fedavg(model) { MethodName::FedAvg } else { MethodName::DEFAULT };
+        let takes_mean = matches!(model, Model::Ensemble(_)) || self.overrides.codec == Some(Codec::Masked);
+        let default = if takes_mean || self.defaults_to_fedavg(model) {
+            MethodName::FedAvg
+        } else {
+            MethodName::DEFAULT
+        };
         self.overrides.method.unwrap_or(default)
     }
 
     /// The hyperparameters for sites with so many training `rows` each. It fails if the method has no use for an override.
     pub fn preset(&self, model: Model, schema: &Schema, rows: u64) -> Result<Preset, TermsError> {
+        if let Model::Ensemble(_) = model {
+            return Ok(pooled::preset(model, rows.saturating_mul(self.min_sites.into()), self.overrides));
+        }
         let (usual, mut given) = (Manifest::preset_of_rows(model), self.overrides);
         let mut long = EPOCHS.saturating_mul(rows);
         if self.defaults_to_fedavg(&model) {
@@ -102,7 +140,7 @@ impl TableRequest {
     pub fn rate_warning(&self, preset: &Preset, schema: &Schema, rows: u64) -> Option<String> {
         let given = preset.training.learning_rate;
         let usual = self.with_sgd(preset.clone(), schema, rows).training.learning_rate;
-        (self.is_for_sites() && 2.0 * given < usual).then(|| {
+        (self.is_for_sites() && !preset.method.sums_gradients() && 2.0 * given < usual).then(|| {
             format!(
                 "warning: the model may learn little at a learning rate of {given}. Sites train a table with SGD, which needs a \
                  higher rate than AdamW. Leave the rate out to get {usual}, the default for this table"

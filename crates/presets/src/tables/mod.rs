@@ -2,11 +2,12 @@
 //! engine.
 
 mod defaults;
+mod pooled;
 
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, RowShape, Split, Table};
-use driftless_datasets::{Dialect, Reading, Repeats, Scaling, is_idx, looks_like_table};
+use driftless_datasets::{Dialect, Encoded, Reading, Repeats, Scaling, is_idx, looks_like_table};
 use driftless_protocol::agreed::manifest::{Kind, Optimizer, Preset, Scale, Schema, Target, Training};
 use driftless_protocol::method::Method;
 use driftless_protocol::method::codec::Codec;
@@ -97,17 +98,6 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
     is_table && !paths.iter().any(|path| is_idx(path))
 }
 
-/// Reads and splits the rows of table files as sessions under rules 5 do.
-fn open_under_rules_5(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
-    let rows = driftless_datasets::read(paths, schema, &Reading::RULES_5)
-        .map_err(|error| DataError::Other(Box::new(error)))?;
-    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
-    let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
-    let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
-    let table = table.map_err(named)?;
-    Ok(if schema.balanced { table.balanced() } else { table }.into())
-}
-
 /// Reads and splits the rows of table files.
 pub fn open(
     paths: &[PathBuf],
@@ -116,15 +106,29 @@ pub fn open(
     seed: [u8; 32],
     repeats: Repeats,
 ) -> Result<Data, DataError> {
-    if reading.dialect == Dialect::Rules5 {
-        return open_under_rules_5(paths, schema, seed);
-    }
-    let split = driftless_datasets::split(paths, schema, reading, seed, repeats);
-    let driftless_datasets::Split { rows, record_ends } =
-        split.map_err(|error| DataError::Other(Box::new(error)))?;
-    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
-    let table = Table::of_records(rows.features, rows.labels, record_ends, shape, seed);
-    Ok(if schema.balanced { table.balanced() } else { table }.into())
+    let rows = driftless_datasets::read(paths, schema, reading)
+        .map_err(|error| DataError::Other(Box::new(error)))?;
+    Ok(split(rows, paths, (schema, reading.dialect), seed, repeats)?.into())
+}
+
+/// Splits the `rows` that were read from these files.
+pub fn split(
+    rows: Encoded,
+    paths: &[PathBuf],
+    (schema, dialect): (&Schema, Dialect),
+    seed: [u8; 32],
+    repeats: Repeats,
+) -> Result<Table, DataError> {
+    let path = paths.first().cloned().unwrap_or_default();
+    let table = if dialect == Dialect::Rules5 {
+        let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
+        Table::of_rows(rows.features(0..rows.labels.len()), rows.labels, shape, Split::Shuffled, seed)
+            .map_err(|error| DataError::Table { path, error })?
+    } else {
+        driftless_datasets::split(rows, &path, (schema, dialect), seed, repeats)
+            .map_err(|error| DataError::Other(Box::new(error)))?
+    };
+    Ok(if schema.balanced { table.balanced() } else { table })
 }
 
 /// Adapts a preset to sites with their own rows, of which the creator has `rows`, and to its record-level `epsilon`.
@@ -202,11 +206,8 @@ pub(crate) fn site_codec(model: &Model) -> Option<Codec> {
     (model.parameters() <= 4096).then_some(Codec::F32)
 }
 
-/// The names of a numeric column's centre and scale, unless they have noise.
-pub const MOMENTS: [&str; 2] = ["mean", "standard deviation"];
-
-/// The schema as lines of text, with these names for a numeric column's centre and scale.
-pub fn lines(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
+/// The schema as lines of text. A centre and a scale are not the mean and the standard deviation, since they leave out outliers.
+pub fn lines(schema: &Schema) -> Vec<String> {
     let width = schema.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);
     let width = width.max(schema.label.name.chars().count());
     let line = |name: &str, holds: String| format!("  {name:width$}  {holds}");
@@ -219,8 +220,8 @@ pub fn lines(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
                     if kind.inputs() > 1 { format!(", {} bins", kind.inputs() - 1) } else { String::new() };
                 let day = driftless_datasets::Cell::Date(f64::from(scale.middle)).to_text();
                 match kind.is_date() {
-                    true => format!("date, {middle} {day}, {spread} {} days{bins}", scale.spread),
-                    false => format!("numeric, {middle} {}, {spread} {}{bins}", scale.middle, scale.spread),
+                    true => format!("date, centre {day}, scale {} days{bins}", scale.spread),
+                    false => format!("numeric, centre {}, scale {}{bins}", scale.middle, scale.spread),
                 }
             }
             Kind::Category(words) => words.join(", "),
@@ -232,7 +233,7 @@ pub fn lines(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
     let learned = match &schema.label.holds {
         Target::Classes(names) => format!("label, classes: {}", names.join(", ")),
         Target::Value(scale) => {
-            format!("label, numeric, {middle} {}, {spread} {}", scale.middle, scale.spread)
+            format!("label, numeric, centre {}, scale {}", scale.middle, scale.spread)
         }
     };
     let learned = line(&schema.label.name, learned);

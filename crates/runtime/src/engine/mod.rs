@@ -158,6 +158,10 @@ impl TrainerEngine {
         let (manifest, budget) = (&charter.manifest, Budget::of(charter.session));
         let compute = &match compute.device {
             device::Device::Auto if !trains => Compute { device: device::Device::Cpu, ..compute.clone() },
+            // The GPU engine has no loss for each member, and would gain nothing on a model this small.
+            _ if matches!(manifest.model, driftless_protocol::model::Model::Ensemble(_)) => {
+                Compute::cpu(compute.threads)
+            }
             _ => compute.clone(),
         };
         let (threads, on_cpu) = match trains {

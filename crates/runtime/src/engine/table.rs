@@ -5,11 +5,11 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, Table};
-use driftless_datasets::{Profile, Reading, Repeats, TableError};
+use driftless_datasets::{Cell, Encoded, Profile, Reading, Repeats, Sheet, TableError, TextEncoding};
 use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
 use serde::{Deserialize, Serialize};
 
-use crate::privacy::{Budget, Ledger, Unit};
+use crate::privacy::{Budget, DEFAULT_DELTA, Ledger, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
 
 const FILE: &str = "table.toml";
@@ -31,15 +31,43 @@ pub struct TableSettings {
     /// The values that have another name in the session, each as its column, the own value and the session's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mapped: Vec<[String; 3]>,
+    /// The encoding of tables and texts that have no byte order mark.
+    pub encoding: Option<TextEncoding>,
+    /// Whether numbers are used that look like another unit or a code for missing values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_values: bool,
 }
 
 impl TableSettings {
     /// How files are read for a new session.
     pub fn reading(&self) -> Reading {
-        let mut reading =
-            Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() };
+        let mut reading = Reading {
+            sheet: self.sheet.clone(),
+            renamed: self.renamed.clone(),
+            encoding: self.encoding,
+            ..Reading::default()
+        };
         self.mapped.iter().for_each(|[column, own, value]| reading.map_value(column, own, value));
         reading
+    }
+
+    /// The delta of a budget for the records in these files: the usual one, unless that is not below one over their rows.
+    pub fn default_delta(&self, files: &[PathBuf]) -> f64 {
+        let mut rows = 0;
+        for file in files {
+            let mut count = |_, _: &[Cell<'_>]| {
+                rows += 1;
+                Ok::<(), TableError>(())
+            };
+            // An unreadable file is reported when it is encoded.
+            let _ = Sheet::open(file, &self.reading()).and_then(|sheet| sheet.rows(&mut count));
+        }
+        if DEFAULT_DELTA * (rows as f64) < 1.0 { DEFAULT_DELTA } else { safe_delta(rows) }
+    }
+
+    /// Whether a setting is given that only a table can use.
+    pub fn needs_table(&self) -> bool {
+        *self != TableSettings { encoding: self.encoding, ..TableSettings::default() }
     }
 
     pub fn read(folder: &SessionFolder) -> Result<TableSettings, StoreError> {
@@ -74,6 +102,7 @@ pub struct TableReader {
     pub seed: [u8; 32],
     /// The delta of the budget, at a site with record-level privacy.
     pub record_delta: Option<f64>,
+    pub accepts_values: bool,
 }
 
 impl TableReader {
@@ -82,7 +111,13 @@ impl TableReader {
         let schema = manifest.data.schema()?;
         let schema = Schema { gaps: settings.missing.unwrap_or(schema.gaps), ..schema.clone() };
         let reading = Reading { dialect: Reading::of(manifest, None).dialect, ..settings.reading() };
-        Some(TableReader { schema, reading, seed: manifest.seed, record_delta: None })
+        Some(TableReader {
+            schema,
+            reading,
+            seed: manifest.seed,
+            record_delta: None,
+            accepts_values: settings.accepts_values,
+        })
     }
 
     /// The reader of the session's shared table.
@@ -106,29 +141,39 @@ impl TableReader {
 
     /// The training and validation rows.
     pub fn open(&self, files: &[PathBuf]) -> Result<Data, DataError> {
+        Ok(self.split(self.read(files).map_err(|error| DataError::Other(Box::new(error)))?, files)?.into())
+    }
+
+    /// All rows, in the order of the files.
+    pub fn read(&self, files: &[PathBuf]) -> Result<Encoded, TableError> {
+        driftless_datasets::read(files, &self.schema, &self.reading)
+    }
+
+    /// Splits the `rows` of these files.
+    pub fn split(&self, rows: Encoded, files: &[PathBuf]) -> Result<Table, DataError> {
         let repeats = if self.record_delta.is_some() { Repeats::Apart } else { Repeats::Together };
-        driftless_presets::tables::open(files, &self.schema, &self.reading, self.seed, repeats)
+        driftless_presets::tables::split(
+            rows,
+            files,
+            (&self.schema, self.reading.dialect),
+            self.seed,
+            repeats,
+        )
     }
 
     /// The bytes of memory that [`open`](Self::open) takes for so many rows. They are held twice while they are split.
     pub fn memory(&self, rows: u64) -> u64 {
-        rows * (2 * size_of::<f32>() as u64 * (self.schema.inputs() as u64 + 1) + SPLIT_BYTES)
+        rows * (2 * size_of::<f32>() as u64 * (self.schema.columns.len() as u64 + 1) + SPLIT_BYTES)
     }
 
-    /// The number of records among the first validation `rows` of the `table` that was opened from these files.
-    pub fn validation_records(&self, files: &[PathBuf], table: &Table, rows: u64) -> Result<u64, TableError> {
-        if self.schema.group_column().is_none() {
-            return Ok(rows);
-        }
-        let profile = self.profile(files, true)?;
-        Ok(match rows < table.validation_rows() {
-            true => profile.records_in_validation_rows(self.seed, rows),
-            false => profile.records.saturating_sub(table.records() as u64),
-        })
+    pub fn profile(&self, files: &[PathBuf], needs_label: bool) -> Result<Profile, TableError> {
+        let profile = Profile::read(files, &self.schema, &self.reading, needs_label)?;
+        self.check_values(&profile).map(|()| profile)
     }
 
-    pub fn profile(&self, files: &[PathBuf], needs_label: bool) -> Result<Profile<'_>, TableError> {
-        Profile::read(files, &self.schema, &self.reading, needs_label)
+    /// Refuses numbers that cannot be what the schema means, unless the user has accepted them.
+    pub fn check_values(&self, profile: &Profile) -> Result<(), TableError> {
+        if self.accepts_values { Ok(()) } else { profile.check_values() }
     }
 
     /// Checks a site's training rows. Returns their number, and what to tell the user.
@@ -149,22 +194,24 @@ impl TableReader {
     }
 
     /// Checks that the groups and the delta suit the table. Returns a warning.
-    pub fn check_records(
-        &self,
-        profile: &Profile<'_>,
-        files: &[PathBuf],
-    ) -> Result<Option<String>, TableError> {
+    pub fn check_records(&self, profile: &Profile, files: &[PathBuf]) -> Result<Option<String>, TableError> {
         let Some(delta) = self.record_delta else { return Ok(profile.ungrouped()) };
         files.iter().take(1).try_for_each(|file| profile.check_groups(file))?;
         let records = profile.records;
-        Ok((delta * records as f64 >= 1.0).then(|| {
-            format!(
-                "warning: delta {delta:e} is not below one over this site's {records} records, so the guarantee would allow \
-                 some of them to be disclosed. A safe value is --privacy-delta 1e-{}",
-                records.ilog10() + 2
-            )
-        }))
+        if delta * (records as f64) < 1.0 {
+            return Ok(None);
+        }
+        Err(TableError::Mismatch(format!(
+            "delta {delta:e} is not below one over this site's {records} records, so the guarantee would allow some of them to be \
+             disclosed. Give --privacy-delta {:e}",
+            safe_delta(records)
+        )))
     }
+}
+
+/// A power of ten that is at most a tenth of one over this many records.
+fn safe_delta(records: u64) -> f64 {
+    1.0 / 10_f64.powi(records.ilog10() as i32 + 2)
 }
 
 /// The delta of a budget that protects records.

@@ -1,7 +1,7 @@
 //! Measures table models on a site's validation rows, and trains the model of a site by itself for comparison.
 
 use driftless_compute::{
-    AdamW, Batch, CpuEngine, Data, EngineError, EngineOptions, Optimizer, Schedule, Table, Trainer,
+    AdamW, CpuEngine, Data, EngineError, EngineOptions, Optimizer, Schedule, Table, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -48,11 +48,8 @@ impl Validator {
         let options = EngineOptions { threads: 1, batch: ROWS, optimizer: Optimizer::None };
         let predictor = Predictor::new(CpuEngine::new(shape_of(model), options)?, schema, class_shares);
         let first = table.training_rows() as usize;
-        let (features, labels) = match table.rows(first..first + most.min(table.validation_rows() as usize)) {
-            Batch::Rows { features, labels } => (features.to_vec(), labels.to_vec()),
-            Batch::Tokens(_) => Default::default(),
-        };
-        Ok(Validator { predictor, features, labels })
+        let rows = table.rows(first..first + most.min(table.validation_rows() as usize));
+        Ok(Validator { predictor, labels: rows.labels.to_vec(), features: rows.features.into_owned() })
     }
 
     /// Measures parameters that are in the engine's order.

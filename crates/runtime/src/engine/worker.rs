@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use driftless_compute::{Batch, Data, Engine, EngineError, Tensor, TrainError};
+use driftless_compute::{Data, Engine, EngineError, Tensor, TrainError};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::one_byte::Directions;
 use driftless_protocol::planner;
@@ -93,10 +93,10 @@ impl worker::Engine for TrainerEngine {
         let loss = self.trainer.record_gradient(record as usize, into);
         // That is the mean over the record's rows, but every row must count alike, as it does without noise.
         if let Data::Rows(table) = self.trainer.data()
-            && let Batch::Rows { labels, .. } = table.record(record as usize)
             && table.records() as u64 != table.training_rows()
         {
-            let weight = labels.len() as f32 * table.records() as f32 / table.training_rows() as f32;
+            let weight = table.record(record as usize).len() as f32 * table.records() as f32
+                / table.training_rows() as f32;
             into.iter_mut().for_each(|value| *value *= weight);
         }
         self.worked(loss)

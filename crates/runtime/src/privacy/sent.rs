@@ -59,7 +59,8 @@ fn name(DisplayName { serial, text }: &DisplayName) -> Logged {
     Logged::Name { text: text.clone(), serial: Some(*serial) }
 }
 
-fn declaration(&Declaration { height, noise, converged }: &Declaration) -> Logged {
+fn declaration(&Declaration { height, noise, convergence }: &Declaration) -> Logged {
+    let converged = convergence.is_reached();
     let (per_record, epsilon) =
         noise.map(|Noise { per_record, epsilon }| (per_record, f32::from_bits(epsilon))).unzip();
     Logged::Declaration(Declared { model_height: height, epsilon, per_record, converged })

@@ -1,4 +1,5 @@
-//! Stores earlier certified states for the user: `best-state`, and a few others as `NNNNNNNN.state`.
+//! Stores earlier certified states for the user: `best-state`, a few others as `NNNNNNNN.state`, and those that may become the result
+//! of a private table as `NNNNNNNN.validated`.
 //!
 //! Each file has a line of JSON, the control page, the pages and, if it was at hand, the certified block. The session itself never
 //! reads them, so they may be deleted.
@@ -22,6 +23,9 @@ use super::{SessionFolder, StoreError, StoreReader, plain};
 
 const BEST: &str = "best-state";
 const SUFFIX: &str = "state";
+const VALIDATED: &str = "validated";
+/// The most validated states that are kept. A schedule has half as many.
+const MOST_VALIDATED: usize = 64;
 /// An older state is first written under this name, so that interrupted writes do not pile up.
 const NEWEST: &str = "new-state";
 
@@ -72,6 +76,11 @@ pub fn older(folder: &SessionFolder) -> Vec<Height> {
     numbered(folder.path(), SUFFIX).into_iter().flatten().map(|(height, _)| height).collect()
 }
 
+/// The heights of the validated states, ascending.
+pub fn validated(folder: &SessionFolder) -> Vec<Height> {
+    numbered(folder.path(), VALIDATED).into_iter().flatten().map(|(height, _)| height).collect()
+}
+
 /// The metrics of an older state that was once the best: the one with the most sites, and then the lowest loss.
 pub fn displaced(folder: &SessionFolder) -> Option<Reports> {
     let headers =
@@ -96,6 +105,7 @@ pub fn read(
 ) -> Result<Option<Snapshot>, StoreError> {
     let found = match read_file(&older_path(folder, height), charter)? {
         None if best(folder).is_some_and(|best| best.height == height) => read_best(folder, charter)?,
+        None => read_file(&numbered_path(folder.path(), height, VALIDATED), charter)?,
         found => found,
     };
     Ok(found.filter(|found| found.state.control.height == height))
@@ -137,7 +147,29 @@ impl StateWriter {
     }
 
     pub(crate) fn keep_older(&self, state: &State) -> Result<(), StoreError> {
-        let (new, path) = (self.folder.path().join(NEWEST), older_path(&self.folder, state.control.height));
+        self.keep_as(SUFFIX, state)
+    }
+
+    /// Keeps a state that the sites validate. Once they have named the best, only that one stays.
+    pub(crate) fn keep_validated(&self, state: &State) -> Result<(), StoreError> {
+        let mut surplus = validated(&self.folder);
+        match state.control.best_height() {
+            Some(best) => surplus.retain(|height| *height != best),
+            None => {
+                self.keep_as(VALIDATED, state)?;
+                surplus.truncate((surplus.len() + 1).saturating_sub(MOST_VALIDATED));
+            }
+        }
+        surplus.into_iter().try_for_each(|height| {
+            self.store.disk.remove(&numbered_path(self.folder.path(), height, VALIDATED))
+        })
+    }
+
+    fn keep_as(&self, suffix: &str, state: &State) -> Result<(), StoreError> {
+        let (new, path) = (
+            self.folder.path().join(NEWEST),
+            numbered_path(self.folder.path(), state.control.height, suffix),
+        );
         self.write(&new, state, Reports::new())?;
         std::fs::rename(new, &path).map_err(|error| StoreError::io(&path, error))
     }

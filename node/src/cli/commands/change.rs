@@ -47,6 +47,9 @@ pub(crate) struct Options {
     /// Return to an earlier model: `best`, or a height that `driftless status` lists. A later rise of the learning rate is undone too.
     #[arg(long, group = "changes", value_name = "STATE")]
     rollback: Option<Earlier>,
+    /// Lower the number of sites that every round of a private session needs.
+    #[arg(long, group = "changes", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    min_sites: Option<u16>,
     /// Pause training for all members.
     #[arg(long, group = "changes", conflicts_with = "resume")]
     pause: bool,
@@ -61,7 +64,7 @@ pub(crate) struct Options {
     owner: Option<String>,
     /// Make this member the sole voter, so that the session goes on while you are offline. `--voter me` takes the vote back.
     #[arg(long, group = "changes", value_name = "KEY", conflicts_with_all = [
-        "end", "learning_rate", "period", "rollback", "pause", "resume", "unban", "owner"
+        "end", "learning_rate", "period", "rollback", "min_sites", "pause", "resume", "unban", "owner"
     ])]
     voter: Option<String>,
     /// Confirm a change that looks mistyped, a --voter that some members cannot reach, or an --end that has been reached already,
@@ -130,6 +133,7 @@ impl Options {
             self.period.map(Change::Period),
             key(&self.unban)?.map(Change::Unban),
             self.end.map(Change::End),
+            self.min_sites.map(Change::MinSites),
             self.resume.then_some(Change::Resume),
             key(&self.owner)?.map(Change::Owner),
         ];

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::{Batch, Corpus, Data, evaluate};
+use driftless_compute::{Corpus, Data, evaluate};
 use driftless_datasets::{Reading, Sheet};
 use driftless_protocol::agreed::manifest::Gaps;
 use driftless_protocol::agreed::state::State;
@@ -69,11 +69,12 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         options.earlier.choice(),
         output,
     )?;
-    if options.table_files.settings() != TableSettings::default()
+    if options.table_files.settings().needs_table()
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {
         return Err(CommandError::Usage(
-            "--sheet, --missing, --rename and --map apply to the tables given with --data".into(),
+            "--sheet, --missing, --rename, --map and --accept-values apply to the tables given with --data"
+                .into(),
         ));
     }
     if !options.data.is_empty() {
@@ -208,7 +209,9 @@ fn read_others(
     let companions = offline.companions();
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let manifest = &offline.charter.manifest;
-    let dataset = Dataset::new(&options.data, columns, reads)?.under(offline.charter.features);
+    let dataset = Dataset::new(&options.data, columns, reads)?
+        .encoded_in(options.table_files.encoding)
+        .under(offline.charter.features);
     let Prepared { files: texts, summary } = dataset.prepare(cache.path())?;
     summary.notes(manifest.model.context() as usize)?.iter().for_each(|line| output.note(line));
     let read = |path| load_tokenizer(path, companions.is_some(), move |text| output.note(text));
@@ -252,7 +255,10 @@ fn judge(
             "the files given with --data contain no rows to evaluate on".into(),
         ));
     }
-    let predicted = predictor.predict(&rows.features)?;
+    let mut predicted = Vec::new();
+    for first in (0..rows.labels.len()).step_by(ROWS) {
+        predicted.extend(predictor.predict(&rows.features(first..rows.labels.len().min(first + ROWS)))?);
+    }
     let quality = predictor.quality(&predicted, &rows.labels);
     let uncertainty = Uncertainty::of(&predictor, &predicted, &rows.labels, &quality);
     let (height, digest) = (offline.state.control.height, offline.state.digest());
@@ -333,12 +339,11 @@ pub(crate) const OVERSAMPLED: &str = "this session oversamples rare classes, so 
 /// The model's metrics on the validation set.
 pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<(Quality, Uncertainty)> {
     let Data::Rows(table) = data else { return None };
-    let training = table.training_rows() as usize;
-    let Batch::Rows { features, labels } = table.rows(training..training + table.validation_rows() as usize)
-    else {
-        return None;
-    };
-    let predicted = predictor.predict(features).ok()?;
+    let rows = table.training_rows() as usize..table.labels().len();
+    let (labels, mut predicted) = (&table.labels()[rows.clone()], Vec::new());
+    for first in rows.clone().step_by(ROWS) {
+        predicted.extend(predictor.predict(&table.rows(first..rows.end.min(first + ROWS)).features).ok()?);
+    }
     let quality = predictor.quality(&predicted, labels);
     let uncertainty = Uncertainty::of(predictor, &predicted, labels, &quality);
     Some((quality, uncertainty))

@@ -45,7 +45,7 @@ pub(crate) struct InviteOptions {
     #[arg(long, value_enum, default_value_t)]
     pub role: RoleName,
     /// When the invitation expires: a duration such as 12h or 7days, or a date such as 2027-01-31 (end of
-    /// that day, UTC). Peers that have already joined stay members.
+    /// that day, UTC). Peers that have already joined stay members [default: 30days in a private session, otherwise never].
     #[arg(long, value_name = "WHEN", value_parser = when)]
     pub until: Option<SystemTime>,
     /// Let the invited peer count for up to this many ranks under `torchrun`, rounded up to a power of two. This is for

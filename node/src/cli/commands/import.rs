@@ -74,7 +74,7 @@ pub(crate) async fn run(
     }
     let companions = Companions::of_folder(&from)?;
     companions.warnings().for_each(|warning| output.note(&warning));
-    crate::creation::source::pretrained::warn_of_adapter(&from, output);
+    crate::creation::source::pretrained::refuse_adapter(&from)?;
     let how =
         ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
     let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;

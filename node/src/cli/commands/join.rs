@@ -24,7 +24,6 @@ use crate::pytorch::{self, Choice, Inputs};
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
 use driftless_runtime::engine::device::Device;
-use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::{advice, gpu_driver};
 use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
 use driftless_runtime::store::size::folder_size;
@@ -163,7 +162,10 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     };
     options.privacy.check_private(manifest.manifest())?;
     let parent = manifest.manifest().origin.parent().map(|parent| own.beside(parent.session));
-    let budget = options.privacy.budget([own.clone()].into_iter().chain(parent.clone()));
+    let budget = options.privacy.budget(
+        [own.clone()].into_iter().chain(parent.clone()),
+        (&options.data, &options.table_files.settings()),
+    );
     if options.terms.show_terms {
         return terms::show(&own, &manifest, &options.terms, budget, output);
     }
@@ -215,9 +217,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let has_own_table = manifest.manifest().data.is_private()
         && manifest.manifest().data.schema().is_some()
         && !options.data.is_empty();
-    if !has_own_table && options.table_files.settings() != TableSettings::default() {
+    if !has_own_table && options.table_files.settings().needs_table() {
         return Err(CommandError::Usage(
-            "--sheet, --missing, --rename and --map apply to a site's own table, given with --data".into(),
+            "--sheet, --missing, --rename, --map and --accept-values apply to a site's own table, given with --data".into(),
         ));
     }
     host.check_inheritance(parent.as_ref().filter(|_| !own.exists()))?;
@@ -229,7 +231,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     if shown.as_ref() != Some(&accepted) {
         output.note(&accepted);
     }
-    has_own_table.then(|| options.table_files.settings().write(&own)).transpose()?;
+    (has_own_table || options.table_files.encoding.is_some())
+        .then(|| options.table_files.settings().write(&own))
+        .transpose()?;
     let is_private = manifest.manifest().data.is_private() && !manifest.manifest().model.is_external();
     if is_private && options.follow && options.data.is_empty() && !own.exists() {
         driftless_platform::create_private_folder(own.path())

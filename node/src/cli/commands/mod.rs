@@ -49,12 +49,15 @@ pub(crate) struct StateArgument {
     pub session: Option<String>,
 }
 
-/// Selects an earlier state instead of the latest.
+/// Selects another state than the session's result.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct EarlierFlags {
-    /// Use the session's state with the lowest measured loss instead of its latest.
+    /// Use the session's state with the lowest measured loss .
     #[arg(long)]
     pub best: bool,
+    /// Use the session's latest state, even if it is a table that has stopped by validation, whose result is its best state.
+    #[arg(long, conflicts_with_all = ["best", "height"])]
+    pub latest: bool,
     /// Use the session's state at this height. `driftless status` lists those that are kept.
     #[arg(long, conflicts_with = "best")]
     pub height: Option<u64>,
@@ -62,6 +65,9 @@ pub(crate) struct EarlierFlags {
 
 impl EarlierFlags {
     pub(crate) fn choice(self) -> Option<Earlier> {
-        self.height.map(Earlier::Height).or(self.best.then_some(Earlier::Best))
+        self.height
+            .map(Earlier::Height)
+            .or(self.best.then_some(Earlier::Best))
+            .or(self.latest.then_some(Earlier::Latest))
     }
 }

@@ -38,6 +38,9 @@ pub(crate) struct Options {
     /// The dataset's files or folders, as for `new`.
     #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
+    /// The encoding of text files that have no byte order mark, such as windows-1252 [default: utf-8].
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<driftless_datasets::TextEncoding>,
     /// The columns to read.
     #[command(flatten)]
     columns: ColumnFlag,
@@ -115,7 +118,7 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         (hub.model(&options.from, Files::Settings).await?, hub.dataset(&options.data).await?.paths);
     let model = model_of(options, &folder, scratch.path(), output)?;
     let reads = Reads { tokenizer: model.tokenizer.as_deref(), companions: model.companions.as_deref() };
-    let dataset = Dataset::new(&data, &options.columns.names, reads)?;
+    let dataset = Dataset::new(&data, &options.columns.names, reads)?.encoded_in(options.encoding);
     let has_own_split = dataset.is_split()?;
     let (dataset, held_out) = validation::apply(dataset, options.validation.value.as_ref(), false)?;
     let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;

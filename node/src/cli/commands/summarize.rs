@@ -1,6 +1,5 @@
 //! `driftless summarize` and `driftless schema`: sites agree on their columns before they train.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,19 +10,19 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::flags::TableFileFlags;
-use crate::creation::source::schema::{self, NOISY, ROWS_PER_SITE};
-use crate::creation::tables::{self, MOMENTS};
+use crate::creation::source::schema::{self, ROWS_PER_SITE};
+use crate::creation::tables;
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::privacy::stated::{SOME_BUDGET, Stated};
 use driftless_runtime::privacy::summaries::{self, Written};
-use driftless_runtime::privacy::{Budget, DEFAULT_DELTA, SiteRules, Terms, Unit};
+use driftless_runtime::privacy::{Budget, SiteRules, Terms, Unit};
 use driftless_runtime::store::Folder;
 
 const EXACT: &str = "\
 # A summary of one site's table, for `driftless schema`. It has the number of rows and the columns' names and types.
-# A numeric column has its mean (middle), its standard deviation (spread), and quantiles that are each a mean of ten values.
+# A numeric column has a centre (middle), a scale (spread), and quantiles that are each a mean of ten values.
 # These leave out outliers, and the exceptions in a column that is nearly constant.
 # No category, class or statistic is shown that fewer than ten rows or groups have. It has no noise.
 ";
@@ -77,9 +76,9 @@ pub(crate) struct SummarizeOptions {
     /// charged to every session on a similar table in this data folder.
     #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
     privacy_budget: Option<f64>,
-    /// The delta of that budget.
-    #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget", default_value_t = DEFAULT_DELTA)]
-    privacy_delta: f64,
+    /// The delta of that budget [default: as for `new`].
+    #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget")]
+    privacy_delta: Option<f64>,
     /// Add no noise, although this data folder has stated a privacy budget before.
     #[arg(help_heading = "Differential privacy", long, conflicts_with = "privacy_budget")]
     no_privacy_budget: bool,
@@ -95,6 +94,9 @@ pub(crate) struct MergeOptions {
     /// The file to write.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// Merge the columns even if a site seems to have another unit.
+    #[arg(long)]
+    accept_values: bool,
 }
 
 pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) -> Result<(), CommandError> {
@@ -102,7 +104,7 @@ pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) 
         noise: 1.0,
         clip: 1.0,
         budget,
-        delta: options.privacy_delta,
+        delta: options.privacy_delta.unwrap_or_else(|| options.files.settings().default_delta(&options.data)),
     });
     let mut budget = terms.map(|terms| Budget::new(terms, Unit::Record));
     let Some(out) = options.out.as_ref().filter(|_| !options.preview) else {
@@ -165,22 +167,21 @@ fn summary_of(
         group,
         private: true,
         is_summary: true,
+        accepts_values: settings.accepts_values,
         ..SchemaOptions::default()
     };
     let reading = settings.reading();
     let (mut described, mut advice) = describe(&data, &wanted, &reading)?;
-    let (mut quantiles, noise) = (BTreeMap::new(), budget.is_some());
-    match budget {
-        None => quantiles = schema::quantiles(&data, &described.schema, &reading)?,
-        Some(budget) => {
-            advice.extend(schema::add_noise(&data, &mut described, &reading, budget)?);
-            let Described { schema, left_out, .. } = &mut described;
-            let is_left_out = |name: &String| left_out.iter().any(|out| out.name == *name);
-            schema.columns.retain(|column| column.holds != Kind::Ignored || !is_left_out(&column.name));
-        }
+    let noise = budget.is_some();
+    if let Some(budget) = budget {
+        described.quantiles.clear();
+        advice.extend(schema::add_noise(&data, &mut described, &reading, budget)?);
+        let Described { schema, left_out, .. } = &mut described;
+        let is_left_out = |name: &String| left_out.iter().any(|out| out.name == *name);
+        schema.columns.retain(|column| column.holds != Kind::Ignored || !is_left_out(&column.name));
     }
-    let lines = [schema::lines(&described, if noise { NOISY } else { MOMENTS }), advice].concat();
-    let Described { schema, rows, left_out } = described;
+    let lines = [schema::lines(&described), advice].concat();
+    let Described { schema, rows, left_out, quantiles } = described;
     let left_out = left_out.into_iter().map(|LeftOut { name, reason }| (name, reason)).collect();
     Ok((Summary { rows, noise, left_out, quantiles, schema }, lines))
 }
@@ -190,12 +191,11 @@ pub(crate) fn merge_summaries(
     dir: Option<PathBuf>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let MergeOptions { summaries, out } = options;
+    let MergeOptions { summaries, out, accept_values } = options;
     let read = |path: &PathBuf| Ok((path.display().to_string(), schema::read_toml(path)?));
     let sites: Vec<(String, Summary)> = summaries.iter().map(read).collect::<Result<_, CommandError>>()?;
-    let (schema, differences) = merge(&sites).map_err(CommandError::Failed)?;
+    let (schema, differences) = merge(&sites, *accept_values).map_err(CommandError::Failed)?;
     let has_noise = sites.iter().any(|(_, summary)| summary.noise);
-    let names = if has_noise { NOISY } else { MOMENTS };
     let stated = dir.and_then(|dir| Stated::read(&Folder::open(dir).ok()?).ok()?.flags);
     let privacy =
         if has_noise { format!(" {}", stated.as_deref().unwrap_or(SOME_BUDGET)) } else { String::new() };
@@ -204,7 +204,7 @@ pub(crate) fn merge_summaries(
     files::write(out, toml_of(&format!("{ROWS_PER_SITE} {rows}\n"), &schema)?, &Inputs::new(summaries))?;
     let object = json!({ "event": "merged", "out": out.to_string_lossy(), "schema": schema, "differences": differences });
     output.result(&object, || {
-        let mut lines = tables::lines(&schema, names);
+        let mut lines = tables::lines(&schema);
         lines.extend((!differences.is_empty()).then(|| "Where the sites differ:".into()));
         lines.extend(differences.iter().map(|line| format!("  {line}")));
         let (out, sites) = (out.display(), sites.len());

@@ -52,6 +52,7 @@ pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Optio
 fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
     let columns = SchemaOptions {
         gaps: Gaps::Filled,
+        accepts_values: true,
         group: Some(SchemaOptions::NO_GROUP.into()),
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
@@ -59,7 +60,7 @@ fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schem
     };
     let (described, _) = describe(&options.data, &columns, &Reading::default())?;
     let notes = Profile::read(&options.data, &described.schema, &Reading::default(), true)?.notes();
-    schema::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
+    schema::lines(&described).iter().chain(&notes).for_each(|line| output.note(line));
     Ok(described.schema)
 }
 

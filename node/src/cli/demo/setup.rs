@@ -84,7 +84,7 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         data: data.clone(),
         seed: plan.seed,
         voters: Some(if plan.sites { Voters::Sole } else { Voters::Named(voters) }),
-        sites: Sites { are_private: plan.sites, have_equal_weights: true, minimum: None },
+        sites: Sites { are_private: plan.sites, have_equal_weights: true, ..Sites::default() },
         stop_at: Some(plan.stop_at),
         ..Request::new("demo", Source::Preset(plan.source.clone()))
     };

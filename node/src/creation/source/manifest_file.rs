@@ -135,7 +135,8 @@ impl ManifestFile {
                 done => done?,
             };
         } else if manifest.data.schema().is_some() {
-            (data, _) = for_session(&manifest, creator.scratch, &data, &[], creator.scratch)?;
+            (data, _) =
+                for_session(&manifest, creator.scratch, &data, (&[], request.encoding), creator.scratch)?;
         }
         manifest.keep_steps();
         check_data(&manifest, &data, tokenizer)?;

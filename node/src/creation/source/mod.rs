@@ -1,7 +1,6 @@
 //! What a session starts from. Each source has the options that only it can use, and builds the manifest from them.
 
 mod adapter;
-mod default_model;
 pub(crate) mod manifest_file;
 pub(crate) mod model;
 mod new_tokens;

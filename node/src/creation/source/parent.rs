@@ -70,7 +70,7 @@ impl Parent {
                 &self.manifest,
                 &self.folder.blobs(),
                 &data,
-                &self.text.columns,
+                (&self.text.columns, request.encoding),
                 scratch,
             ) {
                 Err(DataError::Other(error)) if error.is::<OtherSamples>() => {

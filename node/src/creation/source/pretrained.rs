@@ -162,7 +162,7 @@ pub(crate) fn text_files(
         None => (huggingface::find_tokenizer(from, scratch)?, known),
     };
     known.warnings().for_each(|warning| output.note(&warning));
-    warn_of_adapter(from, output);
+    refuse_adapter(from)?;
     if let Some(original) = &mut tokenizer {
         let (loaded, warnings) = huggingface::as_in_transformers(original, from, &known, scratch)?;
         warnings.iter().for_each(|warning| output.note(warning));
@@ -179,15 +179,16 @@ pub(crate) fn text_files(
     Ok((tokenizer, Some(path)))
 }
 
-/// Warns if the model's folder also has an adapter.
-pub(crate) fn warn_of_adapter(model: &Path, output: Output) {
-    if model.join("adapter_config.json").exists() {
-        output.note(&format!(
-            "warning: {} also has a PEFT adapter, which transformers would apply and Driftless does not; merge it into the model \
-             first, or remove its files",
-            model.display()
-        ));
+/// Refuses a model's folder that also has an adapter.
+pub(crate) fn refuse_adapter(model: &Path) -> Result<(), CommandError> {
+    if !model.join("adapter_config.json").exists() {
+        return Ok(());
     }
+    Err(CommandError::Failed(format!(
+        "{} also has a PEFT adapter, which transformers would apply and Driftless does not; merge it into the model first, or \
+         remove its files",
+        model.display()
+    )))
 }
 
 /// Names the vocabularies and licences that [`text_files`] has written, if there are any.

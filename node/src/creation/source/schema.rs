@@ -1,6 +1,5 @@
 //! The schema of a new session: read from `--schema`, or inferred from the creator's table.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_datasets::{
@@ -10,7 +9,7 @@ use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use serde::de::DeserializeOwned;
 
-use crate::creation::tables::{self, MOMENTS, Wanted};
+use crate::creation::tables::{self, Wanted};
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -50,9 +49,6 @@ impl TableOptions {
 pub(crate) const ROWS_PER_SITE: &str =
     "# `driftless new` fits its defaults to this mean number of rows per site:";
 
-/// The names of a numeric column's centre and scale if they have noise.
-pub(crate) const NOISY: [&str; 2] = ["centre", "scale"];
-
 /// What kind of session a schema is for.
 #[derive(Clone, Copy)]
 pub(super) struct Purpose {
@@ -87,27 +83,23 @@ pub(super) fn schema(
         balanced: table.balance,
         private,
         fills_question_marks: table.missing.is_none(),
+        accepts_values: table.files.accepts_values,
         ..table.choices.clone()
     };
     let (mut described, mut advice) = describe(data, &options, &table.reading())?;
-    let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
-        names = NOISY;
         advice.extend(add_noise(data, &mut described, &table.reading(), budget)?);
         if options.scaling != Scaling::Standard {
             leave_uncentred(&mut described.schema, options.scaling);
         }
     } else if takes_bins {
-        let quantiles = quantiles(data, &described.schema, &table.reading())?;
-        let points =
-            |name: &str| quantiles.get(name).into_iter().flatten().map(|value| (*value, 1.0)).collect();
-        driftless_datasets::add_bins(&mut described.schema, described.rows, points);
+        driftless_datasets::add_bins_at(&mut described.schema, described.rows, &described.quantiles);
     }
     output.note(&format!(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
         described.rows
     ));
-    lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
+    lines(&described).iter().chain(&advice).for_each(|line| output.note(line));
     Ok(described.schema)
 }
 
@@ -142,24 +134,11 @@ pub(crate) fn add_noise(
     Ok(advice)
 }
 
-/// The quantiles of each numeric column that has enough values.
-pub(crate) fn quantiles(
-    data: &[PathBuf],
-    schema: &Schema,
-    reading: &Reading,
-) -> Result<BTreeMap<String, Vec<f32>>, CommandError> {
-    let columns = schema.columns.iter().zip(column_values(data, schema, reading)?);
-    let all = columns.filter_map(|(column, values)| {
-        Some((column.name.clone(), driftless_datasets::quantiles(values, column.holds.scale()?)))
-    });
-    Ok(all.filter(|(_, quantiles)| !quantiles.is_empty()).collect())
-}
-
-/// An inferred schema as text, with the columns that it leaves out. `statistics` names a column's centre and scale.
-pub(crate) fn lines(described: &Described, statistics: [&str; 2]) -> Vec<String> {
+/// An inferred schema as text, with the columns that it leaves out.
+pub(crate) fn lines(described: &Described) -> Vec<String> {
     let left_out =
         described.left_out.iter().map(|out| format!("ignoring column {}: {}", out.name, out.reason));
-    tables::lines(&described.schema, statistics).into_iter().chain(left_out).collect()
+    tables::lines(&described.schema).into_iter().chain(left_out).collect()
 }
 
 /// For the models that expect zeros to stay zero.

@@ -23,6 +23,7 @@ pub(crate) enum Scope {
     Validation,
     Schema,
     Workbook,
+    Encoding,
     Sites,
     Members,
     Epochs,
@@ -87,6 +88,9 @@ impl Scope {
             ),
             Scope::Workbook => {
                 (makes_schema || reads_own_table(request), "to a table that --data adds to the session")
+            }
+            Scope::Encoding => {
+                (is_text || Scope::Workbook.of(request).0, "to the tables and texts of --data")
             }
             Scope::Sites => (
                 matches!(source, Script(_))

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use driftless_compute::Table;
 use driftless_presets::settings::{self, Start};
-use driftless_protocol::agreed::manifest::{Data, Manifest, Rows, Schema};
+use driftless_protocol::agreed::manifest::{Data, Manifest, Rows, Schema, SiteSettings};
 
-use super::default_model::default_model;
 use super::model::with_step_size;
 use super::schema::{Purpose, TableOptions, schema};
 use crate::creation::config::{SessionConfig, TermsError, list_files};
@@ -15,6 +15,9 @@ use crate::creation::step_size;
 use crate::creation::tables::{self, Privacy, TableRequest, Wanted};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::masking;
+use driftless_protocol::method::{Combine, MethodName};
 use driftless_runtime::engine::table::{TableReader, record_delta};
 use driftless_runtime::privacy::{Budget, Unit};
 use driftless_runtime::session::node::SessionFiles;
@@ -22,7 +25,7 @@ use driftless_runtime::session::node::SessionFiles;
 /// A model whose sizes follow from a table.
 pub(crate) struct TableModel {
     pub wanted: Wanted,
-    /// Whether no model was given, so that a private table may get a linear one instead.
+    /// Whether no model was given, so that a privacy budget gets a linear one.
     pub is_default: bool,
     pub options: TableOptions,
 }
@@ -37,23 +40,24 @@ impl TableModel {
     ) -> Result<Draft, CommandError> {
         let (private, output) = (request.sites.are_private, creator.output);
         let takes_bins = table_request(request, *budget).takes_bins(&self.wanted);
-        let (mut reader, shares) =
+        let (mut reader, shares, own_rows) =
             self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
         *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
-        let class_shares = balance(&mut reader.schema, shares, *budget, output);
+        let class_shares = balance(&mut reader.schema, shares, *budget, output)?;
         let data = files(&mut reader, request, private, creator)?;
-        let (samples, validated) =
-            reader.open(&data).map(|data| (data.samples(), data.validation_samples()))?;
+        let opened = if private { own_rows.into() } else { reader.open(&data)? };
+        let (samples, validated) = (opened.samples(), opened.validation_samples());
         // A tenth of the rows is for validation.
         let per_site = self.options.rows_per_site().filter(|_| private).map(|rows| rows - rows / 10);
-        let model = if self.is_default && private {
-            let all_rows =
-                per_site.map(|rows| rows.saturating_mul(request.sites.minimum.unwrap_or(2).into()));
-            default_model(&self.wanted, &mut reader, &data, (samples, all_rows), *budget, output)?
-        } else {
-            self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?
-        };
         let protects_records = budget.is_some_and(|budget| budget.unit == Unit::Record);
+        let mut wanted = &self.wanted;
+        if self.is_default && protects_records {
+            output
+                .note("note: the model is linear, which suffers least from noise; --model mlp trains an MLP");
+            wanted = &Wanted::Linear;
+        }
+        let model =
+            table_request(request, *budget).model(wanted, &reader.schema).map_err(CommandError::Usage)?;
         let epochs = request.epochs.map(|epochs| samples.saturating_mul(epochs.into()));
         let (mut table, site_rows) = (table_request(request, *budget), per_site.unwrap_or(samples));
         table.overrides.budget_tokens = table.overrides.budget_tokens.or(epochs);
@@ -63,15 +67,14 @@ impl TableModel {
         }
         if request.overrides.gamma.is_none()
             && preset.method.sends_gradients()
-            && let Some(gamma) = step_size::of_rows(&preset, &reader.open(&data)?)
+            && let Some(gamma) = step_size::of_rows(&preset, &opened)
         {
             preset = with_step_size(preset, gamma, request, output)?;
         }
         // The creator's budget lasts for one learning rate schedule.
         let stop_at =
             request.stop_at.or(epochs).or(protects_records.then_some(preset.training.budget_tokens));
-        let has_end = stop_at.or(request.overrides.budget_tokens).is_some();
-        let rows = rows(request, private, &data, samples, has_end)?;
+        let rows = rows(request, private, &data, samples)?;
         if protects_records && request.sites.minimum.is_none() {
             output.note(
                 "note: training begins when a second site has joined, and the session may end a minute later. To wait for all \
@@ -79,6 +82,7 @@ impl TableModel {
             );
         }
         let mut requested = request.requested();
+        requested.overrides.codec = table.overrides.codec;
         (requested.start, requested.overrides.method) =
             (Start::Scratch(preset.clone().into()), Some(table.method(&model)));
         let config = SessionConfig { stop_at, data, ..request.config(preset, creator.signer.key())? };
@@ -104,14 +108,15 @@ impl TableModel {
         creator: Creator<'_>,
     ) -> Result<(Manifest, Vec<PathBuf>), CommandError> {
         let purpose = Purpose { is_private: private, takes_bins: false };
-        let (mut reader, _) = self.read(&request.data, purpose, manifest.seed, budget, creator.output)?;
+        let (mut reader, ..) = self.read(&request.data, purpose, manifest.seed, budget, creator.output)?;
         self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?;
         let files = files(&mut reader, request, private, creator)?;
-        let rows = rows(request, private, &files, reader.open(&files)?.samples(), true)?;
-        Ok((Manifest { data: Data::Table { schema: reader.schema, rows }, ..manifest.clone() }, files))
+        let rows = rows(request, private, &files, reader.open(&files)?.samples())?;
+        let data = Data::Table { schema: reader.schema, rows };
+        Ok((Manifest { data, strict_reading: true, old_table_reading: false, ..manifest.clone() }, files))
     }
 
-    /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes.
+    /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes, and its rows.
     fn read(
         &self,
         data: &[PathBuf],
@@ -119,20 +124,27 @@ impl TableModel {
         seed: [u8; 32],
         budget: &mut Option<Budget>,
         output: Output,
-    ) -> Result<(TableReader, Option<Vec<f32>>), CommandError> {
+    ) -> Result<(TableReader, Option<Vec<f32>>, Table), CommandError> {
         let schema = schema(data, &self.options, &self.wanted, purpose, budget.as_mut(), output)?;
         let record_delta = record_delta(budget.filter(|_| purpose.is_private));
-        let reader = TableReader { schema, reading: self.options.reading(), seed, record_delta };
-        let profile = reader.profile(data, true)?;
+        let (reading, accepts_values) = (self.options.reading(), self.options.files.accepts_values);
+        let reader = TableReader { schema, reading, seed, record_delta, accepts_values };
+        let rows = reader.read(data)?;
+        let profile = &rows.profile;
         let mut lines = profile.notes();
         // An inferred schema fits the table that it comes from.
         if self.options.schema.is_some() {
+            reader.check_values(profile)?;
             lines.extend([profile.unused(), profile.warnings()].concat());
         }
-        lines.extend(reader.check_records(&profile, data)?.into_iter().chain(profile.rare_class()));
+        lines.extend(reader.check_records(profile, data)?.into_iter().chain(profile.rare_class()));
         lines.iter().for_each(|line| output.note(line));
         let shares = profile.class_shares();
-        Ok((reader, shares))
+        // Balanced classes move the decision, and are not oversampled.
+        let table =
+            TableReader { schema: Schema { balanced: false, ..reader.schema.clone() }, ..reader.clone() }
+                .split(rows, data)?;
+        Ok((reader, shares, table))
     }
 }
 
@@ -151,21 +163,14 @@ fn files(
 }
 
 /// Whether each site has its own rows, or all share these `files`.
-fn rows(
-    request: &Request,
-    private: bool,
-    files: &[PathBuf],
-    samples: u64,
-    has_end: bool,
-) -> Result<Rows, TermsError> {
+fn rows(request: &Request, private: bool, files: &[PathBuf], samples: u64) -> Result<Rows, TermsError> {
     if !private {
         return Ok(Rows::Shared { files: list_files(files)?, samples_per_epoch: samples });
     }
-    let mut sites = request.site_settings(samples);
-    if !has_end {
-        sites.start_with = request.sites.minimum.unwrap_or(2);
-    }
-    Ok(Rows::Sites(sites))
+    Ok(Rows::Sites(SiteSettings {
+        start_with: request.sites.minimum.unwrap_or(2),
+        ..request.site_settings(samples)
+    }))
 }
 
 /// Turns a schema's request for balanced classes into the frequencies that move the decision, so that probabilities stay true.
@@ -174,16 +179,18 @@ fn balance(
     shares: Option<Vec<f32>>,
     budget: Option<Budget>,
     output: Output,
-) -> Option<Vec<f32>> {
+) -> Result<Option<Vec<f32>>, CommandError> {
     let is_wanted = std::mem::take(&mut schema.balanced);
-    let shares = shares.filter(|_| is_wanted)?;
-    output.note(&match budget {
-        Some(_) => "warning: --balance has no effect with a privacy budget, because it would disclose the classes' frequencies. \
-                    Compare the predicted probabilities with a threshold of your own"
-            .into(),
-        None => format!("note: for --balance, the manifest also has the frequencies of the classes, {shares:?}"),
-    });
-    budget.is_none().then_some(shares)
+    let Some(shares) = shares.filter(|_| is_wanted) else { return Ok(None) };
+    if budget.is_some() {
+        let reason = "--balance would disclose the classes' frequencies, which the privacy budget does not cover. Leave it out, and \
+                      compare the predicted probabilities with a threshold of your own";
+        return Err(CommandError::Usage(reason.into()));
+    }
+    output.note(&format!(
+        "note: for --balance, the manifest also has the frequencies of the classes, {shares:?}"
+    ));
+    Ok(Some(shares))
 }
 
 /// The draft of a session on a table , with this seed.
@@ -194,14 +201,30 @@ pub(super) fn draft_with(
     seed: [u8; 32],
 ) -> Result<Draft, TermsError> {
     let mut draft = config.draft(Data::Table { schema, rows }, SessionFiles::default(), seed)?;
+    draft.manifest.strict_reading = true;
     draft.manifest.clip = tables::update_clip(&draft.manifest);
     Ok(draft)
+}
+
+/// Whether enough invited sites are expected for masks to hide an update, and no option needs the single updates.
+fn is_masked_by_default(request: &Request) -> bool {
+    let (sites, given) = (request.sites, request.overrides);
+    let are_enough =
+        sites.minimum.is_some_and(|count| (masking::FEWEST..=masking::MOST).contains(&count.into()));
+    let takes_sum = request.named.is_none_or(|name| name == MethodName::FedAvg.into())
+        && given.codec.is_none()
+        && given.combine.unwrap_or_default() == Combine::Mean
+        && request.pacing.is_none();
+    sites.are_private && !request.is_open && !sites.declines_masks && are_enough && takes_sum
 }
 
 /// The part of a request that a table's defaults depend on.
 fn table_request(request: &Request, budget: Option<Budget>) -> TableRequest {
     let mut table = TableRequest::new(request.overrides, request.sites.are_private);
-    table.min_sites = request.sites.minimum.unwrap_or(1);
+    (table.min_sites, table.has_pacing) = (request.sites.minimum.unwrap_or(2), request.pacing.is_some());
+    if is_masked_by_default(request) {
+        table.overrides.codec = Some(Codec::Masked);
+    }
     table.privacy = budget.map(|Budget { unit, terms, is_clip_open, .. }| match unit {
         Unit::Site => Privacy::Site,
         Unit::Record => Privacy::Record { epsilon: terms.budget, clip: terms.clip, is_clip_open },

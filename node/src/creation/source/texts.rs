@@ -35,7 +35,7 @@ pub(super) fn prepare(
     reads: Reads<'_>,
     scratch: &Path,
 ) -> Result<Texts, CommandError> {
-    let dataset = Dataset::new(&request.data, columns, reads)?;
+    let dataset = Dataset::new(&request.data, columns, reads)?.encoded_in(request.encoding);
     let (dataset, held_out) =
         validation::apply(dataset, request.validation.as_ref(), request.sites.are_private)?;
     Ok(Texts { prepared: dataset.prepare(scratch)?, held_out })

@@ -15,8 +15,8 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, Preset,
-    SignedManifest,
+    Admission, Data, DataFile, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, Preset,
+    Rows, SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
@@ -165,6 +165,12 @@ pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> 
     if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
         *learning_rate *= control.rate_factor();
     }
+    if manifest.keeps_minimum {
+        manifest.min_members = charter.min_sites(control) as u16;
+        if let Data::Table { rows: Rows::Sites(sites), .. } = &mut manifest.data {
+            sites.start_with = std::mem::take(&mut manifest.min_members);
+        }
+    }
     // The end is a number of tokens from here on.
     manifest.pooled_epochs = false;
     manifest.epoch_samples = charter.pooled_epoch(control).or(manifest.epoch_samples);
@@ -233,8 +239,9 @@ pub(crate) fn create(
         manifest.fast_rounds = None;
     }
     manifest.timed_rounds.take_if(|_| options.overrides.period.is_some() || options.pacing.is_some());
-    // The parent has begun already.
-    (manifest.min_members, manifest.imported_adapters) = (0, false);
+    // The parent has begun already, but its sites must come again.
+    (manifest.min_members, manifest.imported_adapters) =
+        (if manifest.keeps_minimum { manifest.min_members } else { 0 }, false);
     derive_extensions(&mut manifest);
     manifest.set_owner(Some(creator.key()));
     super::disclosure::restrict_readers(&mut manifest, true);

@@ -32,6 +32,8 @@ pub enum Change {
     Rollback(Rollback),
     /// The signer's upload bandwidth is this many bytes per second. Unlike the others, this is a statement of any member.
     Uplink(u64),
+    /// A round needs this many sites.
+    MinSites(u16),
 }
 
 /// An earlier certified state, and the blob that has its parameters.
@@ -113,6 +115,7 @@ impl fmt::Display for Change {
             Change::Unban(key) => write!(f, "the ban of {} is lifted", key.short()),
             Change::Owner(key) => write!(f, "{} is the session's owner", key.short()),
             Change::Rollback(rollback) => write!(f, "the model is rolled back to height {}", rollback.height),
+            Change::MinSites(sites) => write!(f, "the minimum of sites is {sites}"),
             Change::Uplink(rate) => write!(f, "a member uploads {rate} bytes per second"),
         }
     }

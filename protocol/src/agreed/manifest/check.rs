@@ -7,7 +7,8 @@ use crate::agreed::committee::Committee;
 use crate::agreed::limits;
 use crate::agreed::state::page_count;
 use crate::basics::time::Span;
-use crate::method::{Combine, StreamingDiLoCo, masking};
+use crate::method::{Combine, StreamingDiLoCo};
+use crate::model::Model;
 
 /// The largest count anywhere: TOML has signed integers, and sums of a few must not overflow.
 const MAX_COUNT: u64 = 1 << 60;
@@ -103,6 +104,7 @@ impl Manifest {
             need(self.clip.is_none(), "clip", "set", "omitted with fedcompass")?;
         }
         self.check_masks()?;
+        self.check_summed_gradients()?;
         let snapshots = (1..=1 << 20).contains(&self.snapshot_every);
         need(snapshots, "snapshot_every", self.snapshot_every, "1 to 1048576")?;
         let factor = self.clip.map_or(1.0, |clip| clip.factor);
@@ -152,7 +154,7 @@ impl Manifest {
             self.method.allows_masks(),
             "method.codec",
             "masked",
-            "another codec, because secure aggregation works only with the method fedavg",
+            "another codec, because secure aggregation works only with the methods fedavg and fedadam",
         )?;
         need(
             self.data.is_private(),
@@ -161,7 +163,8 @@ impl Manifest {
             "another codec, because secure aggregation requires private data",
         )?;
         let most = usize::from(self.max_contributors);
-        need(most <= masking::MOST, "max_contributors", most, "at most 10 with secure aggregation")?;
+        let allowed = "at most 32 with secure aggregation, and 10 without extensions.whole_rosters";
+        need(most <= self.max_masked_sites(), "max_contributors", most, allowed)?;
         need(self.pacing == Pacing::Uniform, "pacing", "something else", "uniform with secure aggregation")?;
         need(self.combine == Combine::Mean, "combine", self.combine, "mean with secure aggregation")?;
         need(
@@ -170,6 +173,19 @@ impl Manifest {
             "set",
             "omitted with secure aggregation, where each site clips its own updates",
         )
+    }
+
+    fn check_summed_gradients(&self) -> Result<(), ManifestError> {
+        if !self.method.sums_gradients() {
+            return Ok(());
+        }
+        let other = "something else";
+        need(matches!(self.model, Model::Ensemble(_)), "model", other, "an ensemble with fedadam")?;
+        need(self.data.site_settings().is_some(), "data", other, "a private table with fedadam")?;
+        need(self.training.optimizer == Optimizer::Sgd, "training.optimizer", other, "sgd with fedadam")?;
+        need(self.pacing == Pacing::Uniform, "pacing", other, "uniform with fedadam")?;
+        let can_aggregate = self.combine.encoding().is_none() && self.combine.follows().is_none();
+        need(can_aggregate, "combine", self.combine, "the mean or a robust rule with fedadam")
     }
 
     /// The model must match the table's schema.

@@ -114,6 +114,8 @@ impl Manifest {
         need((1.0..=64.0).contains(&factor), "extensions.max_retuning", factor, "1 to 64")?;
         let fits = !self.old_table_reading || self.data.schema().is_some();
         need(fits, "extensions.old_table_reading", "set", "omitted, unless the data is a table")?;
+        let fits = !self.keeps_minimum || self.data.is_private();
+        need(fits, "extensions.keeps_minimum", "set", "omitted, unless the data is private")?;
         need(max_site_weight != Some(0), "extensions.max_site_weight", 0, "at least 1")?;
         need(epoch_samples != Some(0), "extensions.epoch_samples", 0, "at least 1")?;
         if let Some(TimedRounds { time, steps }) = timed_rounds {

@@ -4,7 +4,7 @@ use super::{
     Admission, Data, EXTENSIBLE_RULES, Manifest, Pacing, PlannedLink, STRICT_RULES, TABLE_RULES, TimedRounds,
     Weight,
 };
-use crate::method::{Combine, Method};
+use crate::method::{Combine, Method, masking};
 
 /// One answer for each behaviour that differs between versions of the rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -15,6 +15,8 @@ pub struct Features {
     pub revocation_by_issuer: bool,
     /// Secure aggregation uses a roster and fresh keys in every round.
     pub round_keys: bool,
+    /// A masked sum has all sites of its roster, so that their masks cancel and no shares are needed.
+    pub whole_rosters: bool,
     /// Contributions are clipped chunk by chunk.
     pub chunk_clipping: bool,
     /// Voters spot-check contributions, and ban members that fail.
@@ -91,6 +93,11 @@ impl Manifest {
     /// The number of members that must join before training starts.
     pub fn required_members(&self) -> u16 {
         self.min_members.max(self.data.start_with())
+    }
+
+    /// The most sites in a masked sum.
+    pub fn max_masked_sites(&self) -> usize {
+        if self.whole_rosters { masking::MOST } else { masking::MOST_WITH_SHARES }
     }
 
     /// Whether a member takes further steps on a fragment while its update is under way.
@@ -181,6 +188,7 @@ impl Manifest {
             revocable_readers: invited_readers && self.revocable_readers && owner.is_some(),
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),
+            whole_rosters: self.whole_rosters && self.is_masked(),
             chunk_clipping: screened,
             spot_checks: screened,
             declarations: strict,

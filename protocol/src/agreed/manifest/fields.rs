@@ -201,5 +201,18 @@ manifest! {
         /// The table is read and split as under rules 5, because the model was trained that way by an earlier session.
         #[since(0, 6, 0)]
         pub old_table_reading: bool,
+        /// With private data, the number of sites that the start needs is needed in every round.
+        #[since(0, 6, 0)]
+        pub keeps_minimum: bool,
+        /// See [`Features::whole_rosters`](super::Features::whole_rosters).
+        #[since(0, 6, 0)]
+        pub whole_rosters: bool,
+        /// A member that declares convergence also names the best state, so that all peers have the same result.
+        #[since(0, 6, 0)]
+        pub names_best: bool,
+        /// Files are UTF-8 unless they or their user say otherwise. A table's comment lines and repeating forms are recognized, and
+        /// its rows are split by their values instead of their inputs.
+        #[since(0, 6, 0)]
+        pub strict_reading: bool,
     }
 }

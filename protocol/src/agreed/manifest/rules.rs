@@ -45,6 +45,7 @@ impl Manifest {
                 "7 with partial rotation, YaRN or LongRoPE",
             ),
             (self.has_extensions(), "7 with extensions"),
+            (matches!(self.model, Model::Ensemble(_)), "7 with an ensemble"),
             (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
             (
                 matches!(&self.method, Method::TernLoCo(method) if method.overrun > 8),

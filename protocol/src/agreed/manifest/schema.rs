@@ -169,8 +169,10 @@ fn one() -> u16 {
 impl Schema {
     /// The most columns.
     pub const MAX_COLUMNS: usize = 8192;
-    /// The largest number of classes, and of categories in a column.
+    /// The largest number of classes.
     pub const MAX_WORDS: usize = 1024;
+    /// The largest number of categories in a column.
+    pub const MAX_CATEGORIES: usize = 8192;
 
     /// The category or class that takes every value that is not listed.
     pub const OTHER: &str = "(other)";
@@ -220,7 +222,16 @@ impl Schema {
         for column in &self.columns {
             match &column.holds {
                 Kind::Number(scale) | Kind::Date(scale) => scale.check()?,
-                Kind::Category(words) => check_words("data.table.schema.columns.category", words)?,
+                Kind::Category(words) => {
+                    let field = "data.table.schema.columns.category";
+                    need(
+                        (2..=Schema::MAX_CATEGORIES).contains(&words.len()),
+                        field,
+                        words.len(),
+                        "2 to 8192 names",
+                    )?;
+                    check_names(field, words.iter())?;
+                }
                 Kind::Binned(bins) => bins.check()?,
                 Kind::Group | Kind::Ignored => {}
             }

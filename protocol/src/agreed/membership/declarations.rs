@@ -15,7 +15,26 @@ pub struct Declaration {
     /// The member's differential privacy, if it has a budget.
     pub noise: Option<Noise>,
     /// Whether the validation loss has stopped improving.
-    pub converged: bool,
+    pub convergence: Convergence,
+}
+
+/// Whether the validation loss has stopped improving. The first two are encoded as `false` and `true` are.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
+pub enum Convergence {
+    /// It has not.
+    #[default]
+    Pending,
+    /// It has.
+    Reached,
+    /// It has, and the state of this height is the best.
+    Best(Height),
+}
+
+impl Convergence {
+    /// Whether it has.
+    pub fn is_reached(self) -> bool {
+        self != Convergence::Pending
+    }
 }
 
 /// A member's differential privacy.
@@ -42,7 +61,7 @@ pub struct Declarations {
     /// Ascending by key.
     members: Vec<(PeerKey, Declaration)>,
     start: ScheduleStart,
-    converged: bool,
+    convergence: Convergence,
 }
 
 impl ControlPage {
@@ -63,7 +82,12 @@ impl ControlPage {
 
     /// Whether training has stopped because the validation loss no longer improves.
     pub fn has_converged(&self) -> bool {
-        self.declared().is_some_and(|declared| declared.converged)
+        self.declared().is_some_and(|declared| declared.convergence.is_reached())
+    }
+
+    /// The height of the state that the members found best, if training has stopped and they have named one.
+    pub fn best_height(&self) -> Option<Height> {
+        if let Convergence::Best(height) = self.declared()?.convergence { Some(height) } else { None }
     }
 
     /// Where the learning rate schedule began.
@@ -100,8 +124,11 @@ impl ControlPage {
     pub(crate) fn restart_schedule(&mut self) {
         let start = ScheduleStart { height: self.height, tokens: self.counted_tokens };
         self.change_declarations(|declared| {
-            (declared.start, declared.converged) = (start, false);
-            declared.members.iter_mut().for_each(|(_, declaration)| declaration.converged = false);
+            (declared.start, declared.convergence) = (start, Convergence::Pending);
+            declared
+                .members
+                .iter_mut()
+                .for_each(|(_, declaration)| declaration.convergence = Convergence::Pending);
         });
     }
 
@@ -122,11 +149,16 @@ impl ControlPage {
     /// Stops training if at least half of the members that validate have declared convergence. Members with a privacy
     /// budget do not validate, since their verdict would carry no noise.
     pub(crate) fn note_convergence(&mut self) {
-        let count =
-            |is: fn(&Declaration) -> bool| self.declarations().iter().filter(|(_, one)| is(one)).count();
-        let (converged, noisy) = (count(|one| one.converged), count(|one| one.noise.is_some()));
-        if converged > 0 && 2 * converged + noisy >= self.members.len() {
-            self.change_declarations(|declared| declared.converged = true);
+        let all = || self.declarations().iter().map(|(_, one)| one);
+        let verdicts = || all().map(|one| one.convergence).filter(|verdict| verdict.is_reached());
+        if 2 * verdicts().count() + all().filter(|one| one.noise.is_some()).count() < self.members.len() {
+            return;
+        }
+        // Members that have missed a report may name another state. The latest of the commonest wins.
+        if let Some(verdict) =
+            verdicts().max_by_key(|one| (verdicts().filter(|other| other == one).count(), *one))
+        {
+            self.change_declarations(|declared| declared.convergence = verdict);
         }
     }
 }

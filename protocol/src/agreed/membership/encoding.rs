@@ -153,7 +153,7 @@ mod tests {
 
     fn fill(page: &mut ControlPage) {
         page.delegates.push(PeerKey(KEY));
-        page.declare(PeerKey(KEY), Declaration { height: 5, noise: None, converged: false });
+        page.declare(PeerKey(KEY), Declaration { height: 5, noise: None, convergence: Default::default() });
     }
 
     fn entry(name: &str, version: [u8; 3], value: &[u8]) -> Vec<u8> {

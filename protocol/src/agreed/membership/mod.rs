@@ -18,7 +18,7 @@ mod tests;
 mod uplinks;
 
 pub use declarations::Declarations;
-pub use declarations::{Declaration, Noise};
+pub use declarations::{Convergence, Declaration, Noise};
 pub use encoding::Layout;
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};

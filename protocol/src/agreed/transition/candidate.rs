@@ -1,6 +1,7 @@
 //! The expensive half of a state transition: decodes the blobs, aggregates them and takes the outer
 //! step.
 
+mod adam;
 mod averaging;
 mod sizes;
 
@@ -284,7 +285,9 @@ impl CandidateJob {
                 Ok(())
             }
             Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),
-            _ if charter.is_masked() => sum(aggregation, &contributions, arrays, &charter),
+            Method::FedAdam(method) => self.adam_step(method, aggregation, &contributions, arrays),
+            method if charter.is_masked() => masked_mean(aggregation, &contributions, &charter)
+                .map(|mean| method.step(arrays, Some(&mean))),
             method => {
                 let codec =
                     method.averaged_codec().expect("every other method with slots averages differences");
@@ -397,21 +400,19 @@ impl CandidateJob {
     }
 }
 
-/// Sums masked contributions, which are meaningless individually.
-fn sum(
+/// The mean of masked contributions, which are meaningless individually.
+fn masked_mean(
     aggregation: &Aggregation,
     contributions: &[Contribution],
-    arrays: &mut [Vec<f32>],
     charter: &Charter,
-) -> Result<(), (usize, MethodError)> {
+) -> Result<Vec<f32>, (usize, MethodError)> {
     let format = charter.manifest.fixed_point();
     for (index, contribution) in contributions.iter().enumerate() {
         Codec::Masked.check(&contribution.bytes, format.words()).map_err(|error| (index, error.into()))?;
     }
     let blobs = contributions.iter().map(|contribution| &contribution.bytes[..]);
     let weight = contributions.iter().map(|contribution| contribution.tokens).sum();
-    charter.manifest.method.step(arrays, Some(&format.mean(blobs, &aggregation.masks, weight)));
-    Ok(())
+    Ok(format.mean(blobs, &aggregation.masks, weight))
 }
 
 fn payload_bytes(member: PeerKey, payload: &Payload, read: Read<'_>) -> Result<Vec<u8>, CandidateError> {

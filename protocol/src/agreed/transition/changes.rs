@@ -8,6 +8,7 @@ use crate::agreed::limits;
 use crate::agreed::manifest::{Held, Manifest, Pacing};
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+use crate::method::masking::FEWEST;
 
 /// The list of changes is part of every state. Bans may fill all but the last places.
 const MAX_CHANGES: usize = MAX_CONVICTED + 1024;
@@ -64,6 +65,9 @@ fn redundancy(charter: &Charter, control: &ControlPage, change: Change) -> Optio
         Change::Rollback(rollback) => {
             (control.rollback_after(rollback.asked_at).is_some(), "the session has just been rolled back")
         }
+        Change::MinSites(sites) => {
+            (usize::from(sites) == charter.min_sites(control), "that is the minimum already")
+        }
         Change::Uplink(_) => return None,
     };
     is_redundant.then_some(reason)
@@ -97,6 +101,15 @@ pub fn check_change(
             )
         }
         Change::Rollback(rollback) => rollback.check(charter, control),
+        Change::MinSites(sites) => {
+            let manifest = &charter.manifest;
+            need(manifest.keeps_minimum, "this session's minimum applied only to its start")?;
+            need(
+                (1..=manifest.required_members()).contains(&sites),
+                "the minimum must be at least 1, and at most the original one",
+            )?;
+            need(!charter.is_masked() || usize::from(sites) >= FEWEST, "secure aggregation needs three sites")
+        }
         Change::Uplink(_) => Err("a bandwidth is measured, and cannot be set"),
         Change::End(_) | Change::Pause | Change::Resume | Change::Unban(_) => Ok(()),
     }
@@ -108,7 +121,7 @@ fn takes_inner_steps(manifest: &Manifest) -> bool {
 
 fn check_period(manifest: &Manifest, steps: u32) -> Result<(), &'static str> {
     let method = &manifest.method;
-    if !takes_inner_steps(manifest) || method.is_asynchronous() {
+    if !takes_inner_steps(manifest) || method.is_asynchronous() || method.sums_gradients() {
         return Err("the period of this method cannot be changed");
     }
     if matches!(manifest.pacing, Pacing::Proportional { .. }) {

@@ -72,6 +72,15 @@ pub(super) fn close(
         true => masked::check_close(ground, closing, masks.is_some())?,
         false => ground.check(closing)?,
     };
+    let needed = charter.min_updates(ground.control);
+    let selected = match closing.counted.len() {
+        // The slot has been given up, which is not the fault of the sites that delivered.
+        0 if needed > 1 && !charter.is_masked() => Vec::new(),
+        updates @ 1.. if updates < needed => {
+            return Err(Invalid::Contribution { slot, member: None, reason: "the round has too few sites" });
+        }
+        _ => selected,
+    };
     let parts = weigh(charter, ground.control, slot, selected.len(), &closing.counted);
     book(charter, control, slot, &selected, &parts, &closing.counted);
     if slot.stream == 0 && charter.manifest.method.trains_on() {

@@ -1,7 +1,7 @@
 //! Validates and applies the members' declarations.
 
 use crate::agreed::charter::Charter;
-use crate::agreed::membership::{ControlPage, Declaration};
+use crate::agreed::membership::{ControlPage, Convergence, Declaration};
 use crate::basics::identity::{Domain, Scope, Signed};
 
 /// Whether `statement` may enter a block on `control` whose height is `at`.
@@ -12,7 +12,11 @@ pub(crate) fn check_declaration(
     at: u64,
     statement: &Signed<Declaration>,
 ) -> Result<(), &'static str> {
-    let Declaration { height, noise, converged } = statement.content;
+    let Declaration { height, noise, convergence } = statement.content;
+    let converged = convergence.is_reached();
+    if matches!(convergence, Convergence::Best(best) if best > height || !charter.manifest.names_best) {
+        return Err("the statement cannot name that state as the best");
+    }
     if !charter.features.declarations || (converged && !charter.features.early_stopping) {
         return Err("this session takes no such declaration");
     }
@@ -24,7 +28,7 @@ pub(crate) fn check_declaration(
         return Err("the statement is too old, or from a later height");
     }
     let before = before.unwrap_or_default();
-    if (noise, converged) == (before.noise, before.converged) && !control.has_converged() {
+    if (noise, convergence) == (before.noise, before.convergence) && !control.has_converged() {
         return Err("the statement changes nothing");
     }
     if noise.is_some_and(|noise| !(0.0..=1e6).contains(&f32::from_bits(noise.epsilon))) {

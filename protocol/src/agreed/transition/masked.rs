@@ -1,10 +1,11 @@
 //! The blocks of one round of secure aggregation.
 //!
-//! | item | fixes | rules |
+//! | item | fixes | needed |
 //! |---|---|---|
-//! | `Roster` | the sites of the round and their round keys | 6 |
-//! | `Gather` | whose contributions are summed | 5 and 6 |
-//! | `Unmask`, `Close` | the shares that unmask the sum, and the sum itself | 5 and 6 |
+//! | `Roster` | the sites of the round and their round keys | from rules 6 on |
+//! | `Gather` | whose contributions are summed | without `whole_rosters` |
+//! | `Unmask` | the shares that unmask the sum, in the block of its `Close` | without `whole_rosters` |
+//! | `Close` | the sum | always |
 //!
 //! A `Close` that counts nothing abandons the round at any stage.
 
@@ -15,7 +16,7 @@ use crate::agreed::charter::Charter;
 use crate::agreed::manifest::Weight;
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
-use crate::method::masking::{self, FEWEST, MAX_SITE_WEIGHT, MOST, Mask, Masked, Sealed};
+use crate::method::masking::{self, FEWEST, MAX_SITE_WEIGHT, MOST_WITH_SHARES, Mask, Masked, Sealed};
 
 /// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
 /// afterwards.
@@ -42,8 +43,10 @@ pub(crate) fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<
 }
 
 /// The fewest contributions that the sum of the open round may have.
-pub(crate) fn fewest(control: &ControlPage) -> usize {
-    control.roster().map_or(FEWEST, |roster| roster.threshold.into())
+pub(crate) fn fewest(charter: &Charter, control: &ControlPage) -> usize {
+    let all = |roster: &Roster| if charter.features.whole_rosters { roster.keys.len() } else { 0 };
+    let needed = control.roster().map_or(FEWEST, |roster| all(roster).max(roster.threshold.into()));
+    needed.max(charter.min_updates(control))
 }
 
 /// Nothing comes between a `Gather` and its `Close`, so the members keep their indices.
@@ -72,8 +75,10 @@ pub(crate) fn is_round_key(charter: &Charter, slot: Slot, key: &Signed<RoundKey>
 /// Checks everything about a roster that does not depend on the state.
 pub(crate) fn check_roster(charter: &Charter, slot: Slot, roster: &Roster) -> Result<(), &'static str> {
     let keys = &roster.keys;
-    if !(FEWEST..=MOST).contains(&keys.len()) || keys.windows(2).any(|pair| pair[0].by >= pair[1].by) {
-        return Err("a roster must list 3 to 10 sites in ascending order");
+    if !(FEWEST..=charter.manifest.max_masked_sites()).contains(&keys.len())
+        || keys.windows(2).any(|pair| pair[0].by >= pair[1].by)
+    {
+        return Err("a roster has too few or too many sites, or they are not in ascending order");
     }
     if usize::from(roster.threshold) < masking::threshold(keys.len()) {
         return Err("the roster's threshold is too low for its sites");
@@ -117,6 +122,14 @@ pub(super) fn check_sealed(
     if !charter.features.round_keys {
         return sealed.check(site, selected);
     }
+    if charter.features.whole_rosters {
+        let is_listed = control.roster().is_none_or(|roster| roster.key_of(site).is_some());
+        return if is_listed && *sealed == Sealed::default() {
+            Ok(())
+        } else {
+            Err("it has shares, or its site is not in the roster")
+        };
+    }
     // A voter may receive an announcement before the block with the roster. It checks again after that block.
     if control.roster().is_some_and(|roster| roster.sites() != sealed.sites) {
         return Err("its masks are not for the sites of the roster");
@@ -126,13 +139,13 @@ pub(super) fn check_sealed(
 
 /// Applies a `Gather`.
 pub(super) fn gather(charter: &Charter, control: &mut ControlPage, closing: &Closing) -> Result<(), Invalid> {
-    if !charter.is_masked() {
+    if !charter.is_masked() || charter.features.whole_rosters {
         return Err(Invalid::Masked("this session does not use it"));
     }
     if charter.features.round_keys && control.roster().is_none() {
         return Err(Invalid::Masked("this round has no roster yet"));
     }
-    if closing.counted.len() < fewest(control) {
+    if closing.counted.len() < fewest(charter, control) {
         return Err(Invalid::Masked("the sum has too few contributions to hide each of them"));
     }
     control.use_long_layout();
@@ -150,7 +163,7 @@ pub(super) fn unmask(
     let closing = before.gathered().ok_or(Invalid::Masked("there is no sum to unmask"))?;
     let ascending = revealed.windows(2).all(|pair| pair[0].by < pair[1].by);
     let signed = revealed.iter().all(|shares| is_unmasking(charter, scope, before, shares));
-    if !ascending || !signed || revealed.len() > MOST {
+    if !ascending || !signed || revealed.len() > MOST_WITH_SHARES {
         return Err(Invalid::Masked("the shares are not signed by distinct members for this sum"));
     }
     recover(before, closing, revealed).ok_or(Invalid::Masked("there are too few correct shares"))
@@ -180,7 +193,7 @@ pub(crate) fn is_unmasking(
         && charter.cache.signatures.holds(by, Domain::Unmasking, scope, content, signature)
 }
 
-/// A slot closes with the gathered sum or with nothing. Returns the members that were expected to contribute.
+/// A slot closes with its whole sum or with nothing. Returns the members that were expected to contribute.
 pub(super) fn check_close(
     ground: Ground<'_>,
     closing: &Closing,
@@ -192,6 +205,14 @@ pub(super) fn check_close(
         // continue without them in the end.
         selected.retain(|site| control.roster().is_some_and(|roster| roster.key_of(site).is_none()));
         return Ok(selected);
+    }
+    if ground.charter.features.whole_rosters {
+        let is_whole = control.roster().is_some() && closing.counted.len() >= fewest(ground.charter, control);
+        return if is_whole {
+            ground.check(closing)
+        } else {
+            Err(Invalid::Masked("the sum lacks a site of its roster"))
+        };
     }
     if control.gathered() != Some(closing) || !is_unmasked {
         return Err(Invalid::Masked("the slot does not close with the gathered sum"));

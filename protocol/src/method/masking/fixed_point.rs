@@ -4,18 +4,16 @@
 //! of the data, so each takes several words, which are its digits. A digit leaves room for the sum of all sites, so no carry has to
 //! pass from one word to the next.
 
-use super::{MOST, Mask, unmasked_sum};
+use super::{Mask, unmasked_sum};
 use crate::method::codec::{self, Codec};
 
 /// The largest site weight that keeps a sum within its words.
 pub(crate) const MAX_SITE_WEIGHT: u64 = 1 << 24;
-const DIGIT_BITS: i32 = 59;
-const _: () = assert!((MOST as u64) << DIGIT_BITS < 1 << 63);
 
-/// Below 2^50, in steps of 2^-44.
-const GRADIENT: Wide = Wide { words: 2, fraction_bits: 44 };
-/// Every finite f32, in steps of 2^-143.
-const STATISTIC: Wide = Wide { words: 5, fraction_bits: 143 };
+/// Below 2^50 for up to 16 sites, in steps of 2^-44.
+const GRADIENT: Wide = Wide { words: 2, fraction_bits: 44, digit_bits: 59 };
+/// Every finite f32 for up to 16 sites, in steps of 2^-143.
+const STATISTIC: Wide = Wide { words: 5, fraction_bits: 143, digit_bits: 59 };
 
 /// How many values of each format an update has, in their order.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +21,8 @@ pub(crate) struct FixedPoint {
     pub weights: usize,
     pub gradients: usize,
     pub statistics: usize,
+    /// The most updates in a sum.
+    pub sites: usize,
 }
 
 /// A value that its format cannot represent.
@@ -45,7 +45,9 @@ impl FixedPoint {
 
     /// The format of each value after the weights, and the index of its first word.
     fn wide(self) -> impl Iterator<Item = (Wide, usize)> {
+        let digit_bits = 63 - self.sites.next_power_of_two().ilog2() as i32;
         let run = |wide: Wide, values: usize, start: usize| {
+            let wide = Wide { digit_bits, ..wide };
             (0..values).map(move |index| (wide, start + index * wide.words))
         };
         let statistics = run(STATISTIC, self.statistics, self.weights + self.gradients * GRADIENT.words);
@@ -98,11 +100,12 @@ impl FixedPoint {
     }
 }
 
-/// A number of several words: signed digits to the base 2^59, the lowest first.
+/// A number of several words: signed digits, the lowest first.
 #[derive(Clone, Copy)]
 struct Wide {
     words: usize,
     fraction_bits: i32,
+    digit_bits: i32,
 }
 
 impl Wide {
@@ -113,7 +116,7 @@ impl Wide {
 
     /// The value of a 1 in this digit, which is a power of two.
     fn unit(self, digit: usize) -> f64 {
-        f64::from_bits(((1023 + DIGIT_BITS * digit as i32 - self.fraction_bits) as u64) << 52)
+        f64::from_bits(((1023 + self.digit_bits * digit as i32 - self.fraction_bits) as u64) << 52)
     }
 
     fn write(self, value: f64, words: &mut [[u8; 8]]) {
@@ -136,7 +139,7 @@ impl Wide {
 mod tests {
     use super::*;
 
-    const FORMAT: FixedPoint = FixedPoint { weights: 1, gradients: 1, statistics: 1 };
+    const FORMAT: FixedPoint = FixedPoint { weights: 1, gradients: 1, statistics: 1, sites: 10 };
 
     fn mean(sites: &[([f32; 3], u64)]) -> Vec<f32> {
         let weighted = |(values, weight): &([f32; 3], u64)| {
@@ -172,8 +175,12 @@ mod tests {
     fn the_largest_values_of_the_heaviest_sites_fit_and_larger_ones_are_refused() {
         let largest = [1024.0, ((1u64 << 50) as f32).next_down(), f32::MAX];
         for values in [largest, largest.map(|value| -value)] {
-            assert_eq!(mean(&[(values, MAX_SITE_WEIGHT); MOST]), values);
+            assert_eq!(mean(&[(values, MAX_SITE_WEIGHT); 10]), values);
         }
+        let (format, values) = (FixedPoint { sites: 32, ..FORMAT }, [1023.0, 2.8e14, 1.06e37]);
+        let mut bytes = format.encode(&values).unwrap();
+        format.multiply(&mut bytes, MAX_SITE_WEIGHT - 1);
+        assert_eq!(format.mean([&bytes[..]; 32].into_iter(), &[], 32 * (MAX_SITE_WEIGHT - 1)), values);
         for (index, limit) in largest.into_iter().enumerate() {
             for value in [limit.next_up(), -limit.next_up(), f32::NAN] {
                 let mut values = [0.0; 3];

@@ -2,7 +2,10 @@
 //! round becomes known.
 //!
 //! Source: Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning".
-//! Every pair of sites shares a mask, which one adds and the other subtracts, and each site adds a self
+//! Every pair of sites shares a mask, which one adds and the other subtracts. With the extension `whole_rosters`, a sum has all sites
+//! of its round, so these masks cancel and nothing is ever revealed. A round that loses a site is abandoned.
+//!
+//! Sessions without that extension follow the paper further, and each site also adds a self
 //! mask. The announcement carries Shamir shares of the seeds of all these masks, encrypted for the other
 //! sites. Once a block has fixed who is in the sum, the sites reveal their shares of the masks that
 //! remain in it: the self mask of each site in the sum, and its pairwise masks with the sites outside. A
@@ -32,8 +35,10 @@ pub(crate) use fixed_point::{FixedPoint, MAX_SITE_WEIGHT, OutOfRange};
 pub use keys::Keyring;
 pub use sharing::join as combine_shares;
 
-/// The most contributions in a sum: a block has to hold all their encrypted shares.
-pub const MOST: usize = 10;
+/// The most contributions in a sum.
+pub const MOST: usize = 32;
+/// The most in a sum whose block has to hold all their encrypted shares.
+pub const MOST_WITH_SHARES: usize = 10;
 /// The fewest contributions in a sum: in a sum of two, each site can work out the other's.
 pub const FEWEST: usize = 3;
 
@@ -41,7 +46,7 @@ pub const FEWEST: usize = 3;
 pub type Secret = [u8; 32];
 
 /// What a site publishes about its masks.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Sealed {
     /// The sites of the round, including the author, in ascending order.
     pub sites: Vec<PeerKey>,
@@ -87,7 +92,7 @@ impl Sealed {
         let whole = self.secrets.len() == sites
             && self.parts.len() == sites
             && self.parts.iter().all(|shares| shares.len() == sites);
-        if !whole || !ascending || sites > MOST || !has(site) {
+        if !whole || !ascending || sites > MOST_WITH_SHARES || !has(site) {
             return Err("its mask shares are incomplete");
         }
         if selected.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the sampled sites") }
@@ -112,6 +117,16 @@ impl Round {
 }
 
 impl Keyring<'_> {
+    /// Adds the masks that cancel in the sum of all `sites`. Two updates under the same masks would reveal their difference, so the
+    /// key must not be used again. Returns `None` if there is no key for one of the sites.
+    pub(crate) fn add_pairwise_masks(&self, sites: &[PeerKey], bytes: &mut [u8]) -> Option<()> {
+        sites.iter().filter(|site| **site != self.site).try_for_each(|site| {
+            let seed = derive(&self.agree(site)?, "shared", &self.round.name());
+            add_noise(bytes, &seed, is_added(&self.site, site));
+            Some(())
+        })
+    }
+
     /// Multiplies an encoded contribution by its weight and adds all masks. Returns `None` if this site is not one of
     /// `sites`, or has no key for one of them.
     pub fn mask(&self, sites: &[PeerKey], weight: u64, bytes: &mut [u8]) -> Option<Sealed> {
@@ -215,7 +230,7 @@ pub(crate) fn recover(
 
 /// The weighted mean of masked contributions whose weights add up to `weight`.
 pub fn mean<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], weight: u64, out: &mut [f32]) {
-    let format = FixedPoint { weights: out.len(), gradients: 0, statistics: 0 };
+    let format = FixedPoint { weights: out.len(), gradients: 0, statistics: 0, sites: MOST };
     out.copy_from_slice(&format.mean(blobs, masks, weight));
 }
 

@@ -128,7 +128,7 @@ fn what_does_not_fit_the_others_is_refused() {
 
 #[test]
 fn a_block_holds_as_many_as_a_sum_has() {
-    let sites = sites(MOST as u8);
+    let sites = sites(MOST_WITH_SHARES as u8);
     let keys = keys(&sites);
     let (_, sealed) = masked(&sites[0], &keys, &update(0), 1);
     let payload = Payload::Masked { root: Hash([1; 32]), length: 1 << 30, sealed: Box::new(sealed) };
@@ -136,10 +136,10 @@ fn a_block_holds_as_many_as_a_sum_has() {
         Work { steps: 1 << 20, tokens: 1 << 40, samples: Positions::range(0, 1 << 24), speed: 1 << 30 };
     let signature = Signature([1; 64]);
     let counted = |member| Counted { member, payload: payload.clone(), work: work.clone(), signature };
-    let closing = Closing { slot: ROUND.slot, counted: (0..MOST as u16).map(counted).collect() };
+    let closing = Closing { slot: ROUND.slot, counted: (0..MOST_WITH_SHARES as u16).map(counted).collect() };
     let word = |by| {
         // One of them omitted a site that is no longer there.
-        let content = Unmasking { height: 1 << 40, parts: vec![[1; 32]; MOST + 1] };
+        let content = Unmasking { height: 1 << 40, parts: vec![[1; 32]; MOST_WITH_SHARES + 1] };
         Signed { by, content, signature }
     };
     let items = vec![Item::Unmask(keys.into_iter().map(word).collect()), Item::Close(closing)];
@@ -162,7 +162,7 @@ fn the_threshold_is_more_than_two_thirds() {
 /// honest site a different sum, but a site reveals shares for one sum, which leaves out at most n - t sites.
 #[test]
 fn different_sums_for_different_sites_yield_too_few_shares() {
-    for sites in FEWEST..=MOST {
+    for sites in FEWEST..=MOST_WITH_SHARES {
         for corrupt in 1..=((sites - 1) / 3).max(1) {
             let (honest, needed) = (sites - corrupt, threshold(sites) - corrupt);
             assert!(needed >= 2, "a sum has two honest updates");

@@ -80,7 +80,7 @@ impl MaskedRound {
             control.index_of(site).is_some() && !self.dropouts.contains(&(control.next_slot(), *site))
         };
         let remaining = |roster: &Roster| roster.keys.iter().filter(|key| remains(&key.by)).count();
-        control.roster().is_some_and(|roster| remaining(roster) < fewest(control))
+        control.roster().is_some_and(|roster| remaining(roster) < fewest(&cx.charter, control))
     }
 
     /// Whether a gathered sum may be abandoned.
@@ -130,7 +130,7 @@ impl Collect {
 
     /// The items about slots that this voter would propose now.
     pub(crate) fn slot_items(&self, now: Time, cx: &Context) -> Vec<Item> {
-        if cx.state.control.is_paused() {
+        if cx.charter.is_on_hold(&cx.state.control) {
             return Vec::new();
         }
         if !cx.charter.is_masked() {
@@ -140,6 +140,10 @@ impl Collect {
         let (step, abandon) = match control.gathered() {
             Some(closing) => (self.masked.unmask(cx, closing), self.masked.has_timed_out(now, cx)),
             None if !self.slots.is_open(slot) => (None, false),
+            // A site that has restarted drops out, although its update may be here.
+            None if cx.charter.features.whole_rosters && control.roster().is_some() => {
+                (self.gather(now, cx), self.masked.has_failed(cx) || self.has_lost_site(now, cx))
+            }
             None if self.masked.has_failed(cx) => (None, true),
             None if control.roster().is_some() => (self.gather(now, cx), self.slots.is_overdue(now, slot)),
             None if cx.charter.features.round_keys => (self.roster(now, cx), self.should_resample(now, cx)),
@@ -155,7 +159,8 @@ impl Collect {
         let keys =
             present.filter_map(|site| self.masked.keys.get(site)).filter(|key| key.content.slot == slot);
         let roster = Roster { keys: keys.cloned().collect(), threshold: threshold(drawn.len()) as u8 };
-        (roster.keys.len() >= FEWEST && self.is_final(now, cx, &roster)).then(|| vec![Item::Roster(roster)])
+        (roster.keys.len() >= least_sites(cx) && self.is_final(now, cx, &roster))
+            .then(|| vec![Item::Roster(roster)])
     }
 
     /// Whether this voter waits for none of the sampled sites that a roster lacks.
@@ -172,7 +177,14 @@ impl Collect {
 
     fn gather(&self, now: Time, cx: &Context) -> Option<Vec<Item>> {
         let closing = self.slots.closable(now, cx.ground()).pop()?;
-        (closing.counted.len() >= fewest(&cx.state.control)).then(|| vec![Item::Gather(closing)])
+        let item = if cx.charter.features.whole_rosters { Item::Close } else { Item::Gather };
+        (closing.counted.len() >= fewest(&cx.charter, &cx.state.control)).then(|| vec![item(closing)])
+    }
+
+    /// Whether this voter waits no longer for the updates that the open slot lacks.
+    fn has_lost_site(&self, now: Time, cx: &Context) -> bool {
+        let slot = cx.state.control.next_slot();
+        self.slots.is_overdue(now, slot) || self.slots.is_whole(slot)
     }
 
     /// Whether a slot with too few sites should close empty, because the next one may have enough. Otherwise it waits.
@@ -182,8 +194,8 @@ impl Collect {
         let present = members.filter(|member| !self.slots.is_gone(member));
         let (sampled, others): (Vec<PeerKey>, Vec<PeerKey>) =
             present.partition(|member| drawn.contains(member));
-        if sampled.len() < FEWEST {
-            return sampled.len() + others.len() >= FEWEST;
+        if sampled.len() < least_sites(cx) {
+            return sampled.len() + others.len() >= least_sites(cx);
         }
         // A site that is present may be unable to contribute to this particular slot, as after restoring a backup.
         let is_stuck = match cx.charter.features.round_keys {
@@ -215,15 +227,23 @@ impl Collect {
         let is_abandoned = |closing: &Closing| {
             cx.charter.is_masked()
                 && closing.counted.is_empty()
-                && (self.slots.usable(closing.slot) < fewest(control) || self.masked.has_failed(cx))
+                && (self.slots.usable(closing.slot) < fewest(&cx.charter, control)
+                    || self.masked.has_failed(cx))
         };
-        Some(block.closings().chain(block.gathered()).filter(|closing| !is_abandoned(closing)).collect())
+        let is_compared =
+            |closing: &&Closing| !is_abandoned(closing) && !self.slots.is_given_up(cx.ground(), closing);
+        Some(block.closings().chain(block.gathered()).filter(is_compared).collect())
     }
 }
 
 /// When a gathered sum is abandoned for lack of shares.
 pub(in crate::session) fn shares_deadline(cx: &Context) -> Option<Time> {
     cx.state.control.gathered().map(|_| cx.head_at + SHARES_TIMEOUT)
+}
+
+/// The fewest sites with which a round is worth beginning.
+fn least_sites(cx: &Context) -> usize {
+    FEWEST.max(cx.charter.min_updates(&cx.state.control))
 }
 
 /// The sites that are sampled for the open slot.

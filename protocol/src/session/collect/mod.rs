@@ -114,6 +114,11 @@ impl Collect {
         }
     }
 
+    /// Whether the coordinator of a FedCompass session has something to decide, and enough sites to go on.
+    pub(crate) fn has_arrivals(&self, now: Time, cx: &Context) -> bool {
+        self.coordinating.has_arrivals(now, cx) && self.slots.has_enough_sites(cx.ground())
+    }
+
     /// A blob is in the store.
     pub(crate) fn blob_stored(&mut self, now: Time, cx: &Context, root: Hash) {
         self.blobs.fetching.remove(&root);

@@ -11,7 +11,7 @@ use crate::agreed::transition::masked::{check_roster, fewest, summed, wanted_wei
 use crate::basics::identity::{Domain, Hash, PeerKey, Signer};
 use crate::basics::time::{Span, Time};
 use crate::basics::wire;
-use crate::method::masking::{Keyring, MAX_SITE_WEIGHT, MOST, Round, Sealed, Secret, derive, threshold};
+use crate::method::masking::{Keyring, MAX_SITE_WEIGHT, Round, Sealed, Secret, derive, threshold};
 use crate::session::context::Context;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
@@ -28,6 +28,8 @@ pub(in crate::session) struct Masks {
     expected: Option<BTreeSet<PeerKey>>,
     /// The private key for the open slot.
     round_key: Option<(Slot, Signer)>,
+    /// The slot whose round key has masked an update, and has been erased for that reason.
+    spent: Option<Slot>,
     /// The first valid sum seen for the latest slot: the only one for which shares are revealed.
     sum: Option<(Slot, Hash)>,
     repeat_at: Option<Time>,
@@ -67,7 +69,9 @@ impl Masks {
         // A voter has to be among the expected keys even if it does not train.
         let voters = cx.charter.initial_seats();
         let trains = |key: &&PeerKey| sites.contains(key) || !voters.contains(key);
-        let needed = threshold(self.expected.iter().flatten().filter(trains).count().min(MOST));
+        let needed = threshold(
+            self.expected.iter().flatten().filter(trains).count().min(cx.charter.manifest.max_masked_sites()),
+        );
         (sites.len() < needed)
             .then(|| format!("a round needs at least {needed} sites, and has {}", sites.len()))
     }
@@ -148,7 +152,7 @@ impl Masks {
 
     /// This site cannot contribute now, so it withdraws from the round.
     pub(crate) fn withdraw(&mut self) {
-        if self.round_key.take().is_some() {
+        if self.round_key.take().is_some() | self.spent.take().is_some() {
             self.repeat_at = None;
         }
     }
@@ -183,10 +187,15 @@ impl Masks {
     }
 
     /// Masks an update that was encoded for the open slot. Returns `None` if it must not be sent.
-    pub(crate) fn mask(&self, cx: &Context, work: &Work, bytes: &mut [u8]) -> Option<Box<Sealed>> {
+    pub(crate) fn mask(&mut self, cx: &Context, work: &Work, bytes: &mut [u8]) -> Option<Box<Sealed>> {
         let sites = self.partners(cx)?;
         cx.charter.manifest.fixed_point().multiply(bytes, weight(&cx.charter, work));
-        self.keyring(cx)?.mask(&sites, 1, bytes).map(Box::new)
+        if !cx.charter.features.whole_rosters {
+            return self.keyring(cx)?.mask(&sites, 1, bytes).map(Box::new);
+        }
+        self.keyring(cx)?.add_pairwise_masks(&sites, bytes)?;
+        self.spent = self.round_key.take().map(|(slot, _)| slot);
+        Some(Box::default())
     }
 
     /// The message for the voters, if one is due.
@@ -209,7 +218,9 @@ impl Masks {
         let dropout = listed.then(|| Message::DropOut { slot: control.next_slot() });
         match (control.gathered(), control.roster()) {
             (Some(closing), _) => self.reveal(cx, closing).or(dropout),
-            (None, Some(_)) => dropout.filter(|_| self.enrollment(cx).is_none()),
+            (None, Some(_)) => {
+                dropout.filter(|_| self.enrollment(cx).is_none() && self.spent != Some(control.next_slot()))
+            }
             (None, None) => {
                 let (slot, secret) = self.round_key.as_ref()?;
                 let (scope, key) = (RoundKey::scope(cx.charter.session), secret.key());
@@ -250,7 +261,9 @@ fn is_authentic(cx: &Context, closing: &Closing) -> bool {
             )
     });
     let sum = summed(control, closing);
-    is_signed && sum.len() >= fewest(control) && sum.windows(2).all(|pair| pair[0].site < pair[1].site)
+    is_signed
+        && sum.len() >= fewest(&cx.charter, control)
+        && sum.windows(2).all(|pair| pair[0].site < pair[1].site)
 }
 
 /// A hash of everything that decides which shares are revealed.

@@ -428,8 +428,8 @@ fn is_awaited(cx: &Context, slots: &Slots, slot: Slot) -> bool {
     let control = &cx.state.control;
     match control.coordination() {
         Some(known) => known.assignment(&cx.me).is_some_and(|client| client.next_update == slot.ordinal),
-        // A peer that starts during a pause opens no slot until it ends.
-        None if control.is_paused() => {
+        // A peer that starts while the session is on hold opens no slot until that ends.
+        None if cx.charter.is_on_hold(control) => {
             control.closed.get(usize::from(slot.stream)).is_some_and(|next| slot.ordinal >= *next)
         }
         None => slots.is_open(slot),

@@ -28,7 +28,7 @@ impl Decide {
         let closings = collect.slot_items(now, cx);
         let reset = cx.adopted_reset().cloned();
         let nothing = closings.is_empty()
-            && !collect.coordinating.has_arrivals(now, cx)
+            && !collect.has_arrivals(now, cx)
             && !self.pending.has_statements(&collect.blobs)
             && reset.is_none();
         let sums = cx.state.control.gathered().is_some() && closings.is_empty() && reset.is_none();
@@ -49,7 +49,11 @@ impl Decide {
             None if rolls_back && control.gathered().is_none() => changes,
             None if stands_alone => closings,
             None => {
-                let closings = closings.into_iter().chain(collect.coordinating.arrivals(now, cx));
+                let arrivals = collect
+                    .slots
+                    .has_enough_sites(cx.ground())
+                    .then(|| collect.coordinating.arrivals(now, cx));
+                let closings = closings.into_iter().chain(arrivals.unwrap_or_default());
                 let mut statements = self.pending.statements();
                 statements.extend(changes.into_iter().filter(|_| !rolls_back));
                 statements.extend(self.elections.roll(cx));

@@ -109,7 +109,7 @@ impl Decide {
         }
         (self.pending.has_statements(&collect.blobs) && now >= cx.head_at + STATEMENTS_WAIT)
             || !cx.charter.is_masked() && collect.slots.wants_height(now, cx.ground())
-            || collect.coordinating.has_arrivals(now, cx)
+            || collect.has_arrivals(now, cx)
             || now >= cx.head_at + cx.charter.manifest.heartbeat
     }
 

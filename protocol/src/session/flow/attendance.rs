@@ -1,6 +1,7 @@
 //! What a peer tells the voters so that they wait for it, or do not, and how long it stays.
 
-use crate::agreed::membership::Noise;
+use crate::agreed::block::Height;
+use crate::agreed::membership::{Convergence, Noise};
 use crate::basics::identity::PeerKey;
 use crate::basics::rate::Rate;
 use crate::basics::time::Time;
@@ -13,6 +14,11 @@ impl Session {
         self.participation.without_result(&self.cx).into_iter().collect()
     }
 
+    /// Whether a peer is known to have the session's last block.
+    pub fn has_result(&self, peer: &PeerKey) -> bool {
+        *peer == self.cx.me || self.participation.has_acknowledged(peer)
+    }
+
     /// Tells the other members that this site adds noise. Call it before the first input.
     pub fn declare_noise(&mut self, noise: Option<Noise>) {
         self.participation.declaring.noise = noise;
@@ -23,9 +29,10 @@ impl Session {
         self.participation.measuring.download_limit = limit.limit();
     }
 
-    /// Tells the other members that the validation loss has stopped improving.
-    pub fn declare_convergence(&mut self, now: Time) {
-        self.participation.declaring.conclude(&self.cx, true);
+    /// Tells the other members that the validation loss has stopped improving, and which state was the `best`.
+    pub fn declare_convergence(&mut self, now: Time, best: Option<Height>) {
+        let best = best.filter(|_| self.cx.charter.manifest.names_best);
+        self.participation.declaring.conclude(&self.cx, best.map_or(Convergence::Reached, Convergence::Best));
         self.make_progress(now);
     }
 

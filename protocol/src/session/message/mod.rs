@@ -178,6 +178,8 @@ pub enum Message {
     GetUnreached,
     /// The answer to `GetUnreached`: up to 16 of the active members with which the sender has no data connection.
     Unreached(Vec<PeerKey>),
+    /// A site has admitted this peer, which can therefore get the updates of all sites. No block records a follower.
+    Follower(PeerKey),
 }
 
 /// What a message says about a site's data. The site logs it before the message is sent.
@@ -330,6 +332,7 @@ impl Message {
             | Message::Downloading(_)
             | Message::Downloaders(_)
             | Message::GetUnreached
+            | Message::Follower(_)
             | Message::Unreached(_) => None,
         }
     }

@@ -62,6 +62,7 @@ fn tags_from_40_on_take_two_bytes() {
         (Message::Downloading(state.clone()), vec![40, 3, 1, 1, b'a', 1, 5, 1, 1]),
         (Message::Downloaders(Vec::new()), vec![40, 4, 0]),
         (Message::GetUnreached, vec![40, 5]),
+        (Message::Follower(PeerKey([3; 32])), [&[40, 7][..], &[3; 32]].concat()),
         (Message::Unreached(Vec::new()), vec![40, 6, 0]),
     ] {
         assert_eq!(message.to_bytes(), bytes);
@@ -225,8 +226,11 @@ fn golden_bytes_of_federated_items() {
     let name = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
     let named = [&[35, 1][..], &[8; 32], &[9, 1, b'a'], &[7; 64]].concat();
     assert_eq!(Message::GetCredit(Some(name)).to_bytes(), named);
-    let content =
-        Declaration { height: 9, noise: Some(Noise { per_record: true, epsilon: 5 }), converged: false };
+    let content = Declaration {
+        height: 9,
+        noise: Some(Noise { per_record: true, epsilon: 5 }),
+        convergence: Default::default(),
+    };
     let declared = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
     assert_eq!(
         Message::Declare(declared).to_bytes(),

@@ -1,7 +1,7 @@
 //! Sends this member's declaration to the voters until a block has it.
 
 use crate::agreed::block::Height;
-use crate::agreed::membership::{Declaration, Noise};
+use crate::agreed::membership::{Convergence, Declaration, Noise};
 use crate::basics::identity::Domain;
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
@@ -18,13 +18,13 @@ pub(in crate::session) struct Declaring {
     pub noise: Option<Noise>,
     /// Whether it found that validation has converged, or its user asked to train on, and at which height. A later restart of
     /// the schedule voids both.
-    verdict: Option<(bool, Height)>,
+    verdict: Option<(Convergence, Height)>,
     next: Time,
 }
 
 impl Declaring {
-    pub(crate) fn conclude(&mut self, cx: &Context, converged: bool) {
-        (self.verdict, self.next) = (Some((converged, cx.height())), Time::default());
+    pub(crate) fn conclude(&mut self, cx: &Context, convergence: Convergence) {
+        (self.verdict, self.next) = (Some((convergence, cx.height())), Time::default());
     }
 
     /// The declaration to make, if the chain does not have it yet.
@@ -35,13 +35,17 @@ impl Declaring {
         let control = &cx.state.control;
         let known = control.declaration(&cx.me).unwrap_or_default();
         let verdict = self.verdict.filter(|(_, at)| *at >= control.schedule_start().height);
-        let converged = match (verdict, control.has_converged()) {
-            _ if known.noise != self.noise => false,
-            (Some((true, _)), false) if !known.converged && self.noise.is_none() => true,
-            (Some((false, _)), true) => false,
+        let convergence = match (verdict.map(|(verdict, _)| verdict), control.has_converged()) {
+            _ if known.noise != self.noise => Convergence::Pending,
+            (Some(Convergence::Pending), true) => Convergence::Pending,
+            (Some(verdict), false)
+                if verdict.is_reached() && !known.convergence.is_reached() && self.noise.is_none() =>
+            {
+                verdict
+            }
             _ => return None,
         };
-        Some(Declaration { height: cx.height(), noise: self.noise, converged })
+        Some(Declaration { height: cx.height(), noise: self.noise, convergence })
     }
 
     pub(crate) fn declare(

@@ -141,6 +141,10 @@ impl Participation {
         }
     }
 
+    pub(crate) fn has_acknowledged(&self, peer: &PeerKey) -> bool {
+        matches!(&self.ending, Some(Ending::Complete(complete)) if complete.acknowledged.contains(peer))
+    }
+
     /// The members and connected peers that have not acknowledged the last block.
     pub(crate) fn without_result(&self, cx: &Context) -> BTreeSet<PeerKey> {
         let Some(Ending::Complete(complete)) = &self.ending else { return BTreeSet::new() };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use driftless_compute::{Batch, Data};
+use driftless_compute::Data;
 use driftless_datasets::name_key;
 
 use super::Split;
@@ -145,12 +145,7 @@ fn classes(split: &Split, data: &Data) -> Result<Vec<u32>, String> {
     let samples = data.samples() as usize;
     match data {
         _ if *split == Split::Iid => Ok(vec![0; samples]),
-        Data::Rows(table)
-            if !table.shape().is_of_values()
-                && let Batch::Rows { labels, .. } = table.rows(0..samples) =>
-        {
-            Ok(labels.to_vec())
-        }
+        Data::Rows(table) if !table.shape().is_of_values() => Ok(table.labels()[..samples].to_vec()),
         _ => Err("must be \"iid\" or \"files\" for texts and regression, which have no classes".into()),
     }
 }

@@ -170,7 +170,8 @@ fn arrow_columns_of_other_types_are_decoded_or_passed_over_and_damage_is_an_erro
     let (bytes, path) = (std::fs::read(fixture("calls.arrow")).unwrap(), model.write("a.arrow", ""));
     let read = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
-        Source::open(&path).and_then(|source| source.read(&[], &mut Contents::default(), &mut |_| Ok(())))
+        Source::open(&path, Default::default())
+            .and_then(|source| source.read(&[], &mut Contents::default(), &mut |_| Ok(())))
     };
     for at in (4..bytes.len()).step_by(3) {
         assert!(read(&bytes[..at]).unwrap_err().to_string().contains("damaged"), "{at}");

@@ -88,7 +88,7 @@ fn every_field_of_a_name_and_of_a_declaration_is_logged() {
     assert_logged(&name, Logged::from_message(&Message::GetCredit(Some(signed(&name))), CREATOR), &expected);
 
     let noise = Some(Noise { per_record: true, epsilon: 8_f32.to_bits() });
-    let declaration = Declaration { height: 3, noise, converged: false };
+    let declaration = Declaration { height: 3, noise, convergence: Default::default() };
     let expected = json!({ "event": "declaration", "model_height": 3, "epsilon": 8.0, "per_record": true, "converged": false });
     assert_logged(
         &declaration,

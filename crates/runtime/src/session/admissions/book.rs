@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::{Grant, Guest, Role};
+use driftless_protocol::agreed::charter::Charter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,12 @@ pub struct InvitationOptions {
 }
 
 impl InvitationOptions {
+    /// Gives an invitation to a private session an expiry time of 30 days, unless it has one.
+    pub(crate) fn expiring_for(self, charter: &Charter) -> InvitationOptions {
+        let expires = charter.manifest.data.is_private() && charter.features.revocations;
+        InvitationOptions { until: self.until.or(expires.then(|| now() + 30 * 24 * 3600)), ..self }
+    }
+
     /// The grant to put into the ticket.
     pub(crate) fn grant(&self) -> Grant {
         let guest = match self.key {

@@ -168,6 +168,7 @@ impl Driver {
         let members = self.session.state().control.members.iter().map(|member| member.key).collect();
         let connected = self.addresses.greeted();
         let head = Some((self.parts.charter.clone(), self.session.state().control.clone()));
+        let awaited = self.awaited();
         self.parts.roster.send_replace(Roster {
             credit: self.session.credit().clone(),
             members,
@@ -176,7 +177,7 @@ impl Driver {
             head,
             is_restored: self.session.state().control.height == self.session.chain_end(),
             pending: self.pending_changes(),
-            awaited: self.awaited(),
+            awaited,
             seat_obstacle: self.candidacy.obstacle(),
         });
     }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::session::event::Input;
 use driftless_protocol::session::message::DownloadState;
 use driftless_protocol::session::message::Message;
@@ -70,8 +71,9 @@ impl Driver {
 
     /// Forgets those that have joined or gone, and tells the session whether to wait for any.
     pub(super) fn follow_downloaders(&mut self) {
+        let awaits_contributors = !self.contributors_without_result().is_empty();
         let (downloaders, charter) = (&mut self.downloaders, &self.parts.charter);
-        if downloaders.all.is_empty() && !downloaders.has_any {
+        if downloaders.all.is_empty() && !downloaders.has_any && !awaits_contributors {
             return;
         }
         let connected = self.parts.control.connected();
@@ -87,19 +89,41 @@ impl Driver {
                 downloaders.all.clear();
             }
         }
-        let has_any = !downloaders.all.is_empty();
+        let has_any = !downloaders.all.is_empty() || awaits_contributors;
         if std::mem::replace(&mut downloaders.has_any, has_any) != has_any {
             self.feed(Input::HasDownloaders(has_any));
         }
     }
 
+    /// The contributors that are not known to have the last block, if this peer stays for them. A removed one cannot get it.
+    fn contributors_without_result(&mut self) -> Vec<PeerKey> {
+        let (control, me) = (self.session.state().control.clone(), self.parts.control.key());
+        if !self.parts.node.awaits_contributors() || self.parts.charter.owner(&control) != Some(me) {
+            return Vec::new();
+        }
+        let is_removed =
+            |key: &PeerKey| control.changes().iter().any(|(_, change)| *change == Change::Ban(*key));
+        let all: Vec<PeerKey> = self
+            .session
+            .credit()
+            .totals
+            .iter()
+            .filter(|(_, total)| total.updates > 0)
+            .map(|(key, _)| *key)
+            .collect();
+        all.into_iter()
+            .filter(|key| *key != me && !is_removed(key) && !self.session.has_result(key))
+            .collect()
+    }
+
     /// After the last block: the peers that lack it, each with whether it is still downloading.
-    pub(super) fn awaited(&self) -> BTreeMap<PeerKey, bool> {
+    pub(super) fn awaited(&mut self) -> BTreeMap<PeerKey, bool> {
         let is_complete = self.parts.charter.is_complete(&self.session.state().control);
+        let absent = if is_complete { self.contributors_without_result() } else { Vec::new() };
         let behind =
             self.session.peers_without_result().into_iter().filter(|peer| self.addresses.has_greeted(peer));
         let downloading = self.downloaders.all.keys().filter(|_| is_complete);
-        behind.map(|peer| (peer, false)).chain(downloading.map(|peer| (*peer, true))).collect()
+        behind.chain(absent).map(|peer| (peer, false)).chain(downloading.map(|peer| (*peer, true))).collect()
     }
 }
 

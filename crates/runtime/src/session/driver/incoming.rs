@@ -88,6 +88,7 @@ impl Driver {
             Ok(Message::Validation(metrics, named)) => self.validation_received(from, metrics, named),
             Ok(Message::TooSlow(peer)) if peer == self.parts.control.key() => self.found_too_slow(from),
             Ok(Message::DialBack) => self.dial_back(from),
+            Ok(Message::Follower(follower)) => self.follower_received(from, follower),
             Ok(Message::Redeemed { ticket, guest }) => {
                 admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));
             }

@@ -123,6 +123,14 @@ impl Driver {
         (self.kept.unwritten, self.kept.is_saving_up) = (Some((state, reports)), false);
     }
 
+    /// Keeps the head if the sites may name it as the best. One that withholds its metrics may prefer another state than this site.
+    pub(super) fn keep_validated(&mut self) {
+        if self.parts.charter.manifest.names_best && self.pools_metrics() {
+            let state = self.session.state().clone();
+            self.write_state(move |writer| writer.keep_validated(&state));
+        }
+    }
+
     fn write_best(&mut self) {
         if let Some((state, reports)) = self.kept.unwritten.take() {
             self.write_state(move |writer| writer.keep_best(&state, reports));

@@ -11,6 +11,7 @@ mod clipped;
 mod conclusion;
 mod credit;
 mod downloaders;
+mod followers;
 mod gossip;
 mod incoming;
 mod invited;
@@ -199,6 +200,7 @@ pub(crate) struct Driver {
     refused_at: Option<Height>,
     link_use: link_use::LinkUse,
     downloaders: downloaders::Downloaders,
+    followers: followers::Followers,
     exchange: credit::Exchange,
     overhead: Overhead,
     validating: validation::Validating,
@@ -255,6 +257,7 @@ impl Driver {
             refused_at: None,
             link_use: link_use::LinkUse::new(origin),
             downloaders: Default::default(),
+            followers: Default::default(),
             stored_gossip_key: 0,
             noisy: BTreeMap::new(),
             origin,
@@ -302,6 +305,7 @@ impl Driver {
             self.parts.members.follow(self.session.state(), || self.session.status().head);
             self.store_gossip_key();
             self.announce_redemptions();
+            self.announce_followers();
             self.update_privacy_records();
             self.merge_credit();
             self.overhead.charge(&self.parts.control, self.parts.plane.traffic());

@@ -68,16 +68,10 @@ impl Driver {
                 format!("this site sends no updates, because {key} takes part and is not in --expect-sites"),
                 "ask the creator to remove that key, or stop this program and `driftless join` again with a list that has it",
             ),
-            Some(Hold::Converged) if self.own_noise() != OwnNoise::Absent => (
-                Matter::Converged,
-                "the validation loss has stopped improving, so training has finished".into(),
-                "this peer stays online for sites that join later; `driftless resume` trains on, and `driftless stop` ends it",
-            ),
             Some(Hold::Converged) => (
                 Matter::Converged,
                 "the validation loss has stopped improving, so training has finished".into(),
-                "`export`, `predict` and `eval` take the best state with --best. This peer stays online for sites that join \
-                 later; `driftless resume` trains on, and `driftless stop` ends it",
+                "this peer stays online for sites that join later; `driftless resume` trains on, and `driftless stop` ends it",
             ),
             Some(Hold::Paused) => (
                 Matter::Stopped,

@@ -19,7 +19,7 @@ use crate::engine::parameters;
 use crate::engine::quality::Quality;
 use crate::engine::validator::{Measured, SAMPLE, VALIDATIONS};
 use crate::store::states;
-use crate::store::validation::{Criterion, LATEST, Metrics, RECORD, Record, Reports};
+use crate::store::validation::{Criterion, LATEST, Metrics, RECORD, Record, Reports, height_of};
 
 /// The most tokens between two validations.
 const LONGEST_INTERVAL: u64 = 1 << 17;
@@ -64,10 +64,11 @@ impl Driver {
         if self.pools_metrics() {
             self.validating.candidates.remember(self.session.state());
         }
-        if self.is_measurement_due()
-            && let Err(error) = self.measure().await
-        {
-            tracing::warn!("cannot validate the model: {error}");
+        if self.is_measurement_due() {
+            self.keep_validated();
+            if let Err(error) = self.measure().await {
+                tracing::warn!("cannot validate the model: {error}");
+            }
         }
         self.take_script_metrics();
         self.judge_ready().await;
@@ -289,7 +290,8 @@ impl Driver {
             && control.scheduled_tokens() >= charter.schedule_tokens(control)
             && self.validating.plateau.is_reached()
         {
-            self.session.declare_convergence(self.now());
+            let best = height_of(&self.validating.record.best);
+            self.session.declare_convergence(self.now(), best);
         }
     }
 

@@ -31,10 +31,11 @@ impl Node {
         }
         let folder = self.inner.folder.session(session);
         let mut ticket = Ticket::issue(&self.inner.signer, session, status.status.height);
-        if InvitationBook::read(&folder)?.revoked.contains(&ticket.key()) {
+        if InvitationBook::read(&folder)?.withdrawn().contains(&ticket.key()) {
             ticket = Ticket::issue(&self.inner.signer, session, random_serial()?);
         }
-        InvitationBook::update(&folder, |book| book.issue(ticket.key(), InvitationOptions::default()))?;
+        let restrictions = InvitationOptions::default().expiring_for(&self.charter(session)?);
+        InvitationBook::update(&folder, |book| book.issue(ticket.key(), restrictions))?;
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 
@@ -62,7 +63,7 @@ impl Node {
             _ => Ticket::for_group(size, grant, signer, session, serial),
         };
         InvitationBook::update(&self.inner.folder.session(session), |book| {
-            book.issue(ticket.key(), restrictions)
+            book.issue(ticket.key(), restrictions.expiring_for(&charter))
         })?;
         Ok(self.invitation_with(Some(ticket), session, status))
     }

@@ -118,6 +118,7 @@ struct Lasting {
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
     /// Whether sessions run on after their last block.
     keeps_serving: AtomicBool,
+    awaits_contributors: AtomicBool,
     disk_limit: Arc<AtomicU64>,
 }
 
@@ -136,6 +137,7 @@ impl Node {
             name,
             invited,
             keeps_serving,
+            awaits_contributors: AtomicBool::new(false),
             disk_limit,
         });
         Node::connect(folder, lasting, options).await
@@ -217,6 +219,15 @@ impl Node {
     /// Makes the sessions that are opened from now on run on after their last block, until they are stopped.
     pub fn keep_serving(&self) {
         self.inner.lasting.keeps_serving.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the complete sessions that this peer owns stay until every contributor has the result, also one that is offline.
+    pub fn await_contributors(&self) {
+        self.inner.lasting.awaits_contributors.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn awaits_contributors(&self) -> bool {
+        self.inner.lasting.awaits_contributors.load(Ordering::Relaxed)
     }
 
     /// Sets the size of the data folder that earlier states must stay within.

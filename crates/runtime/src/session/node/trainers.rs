@@ -16,7 +16,6 @@ use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
 use crate::engine::budget::Budget;
 use crate::engine::detached::open_copies;
 use crate::engine::device::Compute;
-use crate::engine::table::TableReader;
 use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in, tensor_table};
@@ -114,9 +113,7 @@ fn built_in(
         _ => None,
     };
     if let (Data::Rows(table), true) = (&data, prepared.site.is_audited()) {
-        let reader = TableReader::of(manifest, &prepared.folder)?;
-        let rows = table.validation_rows().min(SAMPLE as u64);
-        let records = reader.map_or(Ok(rows), |reader| reader.validation_records(&files, table, rows))?;
+        let records = table.validation_records(SAMPLE.min(table.validation_rows() as usize)) as u64;
         prepared.site.set_size(DatasetSize {
             training_rows: table.training_rows(),
             training_records: table.records() as u64,

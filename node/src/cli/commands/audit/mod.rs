@@ -14,8 +14,7 @@ use driftless_protocol::agreed::manifest::Schema;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::creation::source::schema::NOISY;
-use crate::creation::tables::{self, MOMENTS};
+use crate::creation::tables;
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -171,9 +170,7 @@ fn details(
             "The schema that this site put into the manifest, {}:",
             if has_noise { "with noisy statistics" } else { "to which it added no noise" }
         ),
-        schema
-            .map(|schema| tables::lines(schema, if has_noise { NOISY } else { MOMENTS }))
-            .unwrap_or_default(),
+        schema.map(tables::lines).unwrap_or_default(),
     );
     section(
         "Validation metrics sent to the other members:",

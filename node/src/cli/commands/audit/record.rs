@@ -105,7 +105,8 @@ impl Record {
                 "the session is not closed, so peers that only fetched from it are unknown".into(),
             );
         } else if record.members.len() > 1 || !record.updates.is_empty() {
-            let text = "followers that never connected to this site are unknown, and can get its updates from other members";
+            let text =
+                "a follower is unknown if the member that admitted it has not reported it to this site";
             record.gap("other_followers", text.into());
         }
         Ok(record)

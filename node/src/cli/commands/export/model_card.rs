@@ -23,7 +23,7 @@ use driftless_runtime::session::left_out::LeftOut;
 pub(super) const CARD: &str = "README.md";
 
 /// The title, the table of facts and any section on differential privacy. `facts` are the table's rows about the model.
-pub(super) fn opening(offline: &Offline, options: &Options, facts: &str) -> Result<String, CommandError> {
+pub(super) fn opening(offline: &Offline, facts: &str) -> Result<String, CommandError> {
     let (manifest, control) = (&offline.charter.manifest, &offline.state.control);
     // The chain of a large session is long, and has nothing more to say about a shared dataset.
     let sites = if manifest.data.is_private() { Sites::read(offline)? } else { Sites::present(control) };
@@ -62,7 +62,7 @@ pub(super) fn opening(offline: &Offline, options: &Options, facts: &str) -> Resu
         control.height,
         offline.charter.session,
         left_out(offline).map_or(String::new(), |text| format!("\n**Warning:** {}.\n", plain(&text))),
-        privacy::section(offline, &sites, options.earlier.best),
+        privacy::section(offline, &sites),
     ))
 }
 
@@ -99,11 +99,11 @@ pub(super) fn write(
 ) -> Result<(), CommandError> {
     let path = options.out.join(CARD);
     let credits = if options.credits { credits(offline) } else { String::new() };
-    std::fs::write(staging.join(CARD), card(offline, options, merged_into)? + &credits)
+    std::fs::write(staging.join(CARD), card(offline, merged_into)? + &credits)
         .map_err(files::failed(&path))
 }
 
-fn card(offline: &Offline, options: &Options, merged_into: Option<&str>) -> Result<String, CommandError> {
+fn card(offline: &Offline, merged_into: Option<&str>) -> Result<String, CommandError> {
     let manifest = &offline.charter.manifest;
     let beginning = match manifest.origin.pages() {
         _ if let Some(bits) = base_bits(offline) => {
@@ -143,7 +143,7 @@ fn card(offline: &Offline, options: &Options, merged_into: Option<&str>) -> Resu
         training.batch,
         manifest.model.context(),
     );
-    let opening = opening(offline, options, &facts)?;
+    let opening = opening(offline, &facts)?;
     let base = crate::creation::original::name(manifest)
         .map_or(String::new(), |name| format!("base_model: {name}\n"));
     Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n{base}---\n{opening}"))

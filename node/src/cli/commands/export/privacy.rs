@@ -5,9 +5,8 @@ use crate::terminal::report::noise_parts;
 use driftless_runtime::offline::Offline;
 use driftless_runtime::privacy::{DEFAULT_DELTA, Ledger, Unit};
 
-/// The budgets that the sites have declared, and what this site has spent. It is empty if there are none. `is_best` says that the
-/// state was chosen by its loss.
-pub(super) fn section(offline: &Offline, sites: &Sites, is_best: bool) -> String {
+/// The budgets that the sites have declared, and what this site has spent. It is empty if there are none.
+pub(super) fn section(offline: &Offline, sites: &Sites) -> String {
     let ledger = Ledger::open(&offline.folder);
     let has_budget = !matches!(ledger, Ok(None));
     let declared: Vec<String> =
@@ -41,9 +40,6 @@ pub(super) fn section(offline: &Offline, sites: &Sites, is_best: bool) -> String
         "\nEach site chooses its own delta, by default {DEFAULT_DELTA:e}, and does not tell the others. `driftless audit` at a site \
          shows it, and lists what the epsilon does not cover, such as the number of rows.\n"
     );
-    if has_budget && is_best {
-        text += "\n**Warning:** this state was chosen by validation losses without noise, so the exporting site's epsilon does not hold for it.\n";
-    }
     if offline.state.control.changes().iter().any(|(_, change)| change.rollback().is_some()) {
         text += "\n**Warning:** the session was rolled back. If a site's losses guided that, its epsilon does not cover the choice.\n";
     }

@@ -9,7 +9,6 @@ use super::model_card::{self, CARD};
 use super::pooled::Pooled;
 use super::{Options, coefficients};
 use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
-use crate::creation::source::schema::NOISY;
 use crate::creation::tables;
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
@@ -36,7 +35,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     let reader = TableReader::of(&offline.charter.manifest, &offline.folder).ok().flatten();
     let rows = offline.texts().ok().zip(reader).and_then(|(files, reader)| {
         let Data::Rows(table) = reader.open(&files).ok()? else { return None };
-        let is_shown = !offline.charter.manifest.data.is_private() || reader.validation_records(&files, &table, table.validation_rows()).ok()? >= MIN_RECORDS as u64;
+        let is_shown = !offline.charter.manifest.data.is_private() || table.validation_records(table.validation_rows() as usize) >= MIN_RECORDS;
         if !is_shown {
             output.note(&format!("note: this site validates on fewer than {MIN_RECORDS} records, so its metrics are left out of the export"));
         }
@@ -82,7 +81,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         offline.charter.manifest.model.parameters()
     );
     let sections = [
-        Some(model_card::opening(offline, options, &facts)?),
+        Some(model_card::opening(offline, &facts)?),
         Some(columns(&schema)),
         pooled.map(|pooled| pooled.section(height, &schema.label.name, &schema.label.holds)),
         lines.map(|lines| own_metrics(offline, &lines)),
@@ -159,7 +158,7 @@ fn columns(schema: &Schema) -> String {
     format!(
         "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale, and limited to ±{LIMIT}. These \
          constants do not describe the cohort: they may be rounded, from one site, set by hand, or quantiles with noise.\n",
-        tables::lines(schema, NOISY).join("\n")
+        tables::lines(schema).join("\n")
     )
 }
 

@@ -27,6 +27,7 @@ use crate::daemon::{reach, saved};
 use crate::error::{CommandError, no_privacy};
 use crate::pytorch;
 use crate::terminal::output::{Output, Progress};
+use crate::terminal::prompt;
 use crate::terminal::report::{Line, ParentState, Report, short};
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::engine::table::TableSettings;
@@ -187,6 +188,9 @@ async fn start(
     };
     if outlook::shows_details(output) {
         foreground.say_started();
+    }
+    if prompt::is_possible(output) {
+        foreground.node().await_contributors();
     }
     foreground.add(own, Settings::default(), false)?;
     let status = foreground.open(session).await?;

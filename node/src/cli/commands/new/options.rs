@@ -57,8 +57,7 @@ pub(crate) struct Options {
     ///
     /// Language models: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m. Tabular models: linear, mlp,
     /// or mlp:16 (hidden units); or with all layer sizes, such as mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny
-    /// for text, mlp for tables, or the model of --from. A small private table gets linear unless mlp is clearly better on
-    /// it, and so does a privacy budget for records].
+    /// for text, mlp for tables, or the model of --from. A privacy budget for records gets linear].
     #[arg(long)]
     pub model: Option<String>,
     /// Fine-tune a pretrained model, or continue a session.
@@ -95,7 +94,7 @@ pub(crate) struct Options {
     /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Uncompressed baselines: diloco, or synchronous, which averages after every
     /// step. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
-    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. With tables, --private,
+    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. A private table gets FedAdam. With other tables, --private,
     /// a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
     /// method when --from names a session].
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
@@ -131,7 +130,7 @@ pub(crate) struct Options {
     /// Train without an end. After the schedule, the learning rate stays at a quarter of its peak.
     #[arg(help_heading = "Training", long, conflicts_with_all = ["stop_at", "epochs"])]
     pub forever: bool,
-    /// The peak learning rate of AdamW, or of SGD on private tables. It changes no other setting. For fine-tuning, give the rate that
+    /// The peak learning rate of AdamW or FedAdam, or of SGD on private tables with another method. It changes no other setting. For fine-tuning, give the rate that
     /// suits one machine. From scratch, tern-loco and muloco apply it to embeddings, gains and biases, and Muon's rate is in the manifest.
     /// With spsa and fzoo, the learning rate of their steps.
     #[arg(help_heading = "Training", long)]
@@ -170,9 +169,12 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub table: TableFlags,
     /// Use secure aggregation: updates are masked so that only the sum of each round is revealed. A round has
-    /// 3 to 10 sites. Implies --method fedavg.
+    /// 3 to 32 sites. It implies --method fedavg, unless FedAdam is the default [default: on for a private table with a --min-sites of 3 to 32].
     #[arg(help_heading = "Sites", long, requires = "private", conflicts_with_all = ["codec"])]
     pub secure_aggregation: bool,
+    /// Do not mask the updates of a private table. Every member then sees each site's update.
+    #[arg(help_heading = "Sites", long, requires = "private", conflicts_with = "secure_aggregation")]
+    pub no_secure_aggregation: bool,
     #[command(flatten)]
     pub privacy: PrivacyFlags,
     /// The expected number of training peers. It is used to check that this machine and the slowest allowed link are
@@ -272,12 +274,13 @@ impl Options {
         (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
         (peers.voter_up, peers.voter_down, peers.spread) = (self.voter_up, self.voter_down, self.spread);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
-        let (method, codec) = self.method_and_codec()?;
+        let (method, codec) = self.method_and_codec(&source)?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
         let mut request = Request {
             name: self.name.clone(),
             source,
             data: driftless_compute::with_labels(&self.data),
+            encoding: self.table.encoding,
             hub_datasets: Vec::new(),
             validation: self.validation.value.clone(),
             seed: self.seed,
@@ -288,6 +291,7 @@ impl Options {
                 are_private: self.table.private,
                 have_equal_weights: self.table.equal,
                 minimum: self.table.start_with,
+                declines_masks: self.no_secure_aggregation,
             },
             named: method,
             overrides: Overrides {
@@ -315,7 +319,7 @@ impl Options {
         };
         let parent =
             if let Source::Parent(parent) = &request.source { Some(parent.folder.clone()) } else { None };
-        request.privacy = self.privacy.budget(parent);
+        request.privacy = self.privacy.budget(parent, (&request.data, &self.table.options().files));
         if let Some(method) = method {
             request.overrides = method.overrides(request.overrides)?;
         }
@@ -333,7 +337,7 @@ impl Options {
     #[rustfmt::skip]
     pub(super) fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let Options {
-            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
+            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _, no_secure_aggregation: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, tensors, dataset_size,
@@ -344,6 +348,7 @@ impl Options {
             ("--tensors", tensors.is_some(), Scope::Script),
             ("--from", from.is_some(), Scope::BuiltInModel),
             ("--best", earlier.best, Scope::Parent),
+            ("--latest", earlier.latest, Scope::Parent),
             ("--height", earlier.height.is_some(), Scope::Parent),
             ("--model", model.is_some(), Scope::NamedModel),
             ("--data", !data.is_empty(), Scope::Dataset),
@@ -449,10 +454,14 @@ impl Options {
         TextOptions { tokenizer: self.tokenizer.clone(), columns: self.columns.names.clone() }
     }
 
-    /// `--secure-aggregation` implies both.
-    fn method_and_codec(&self) -> Result<(Option<NamedMethod>, Option<Codec>), CommandError> {
+    /// `--secure-aggregation` implies both. A table has a default method for it.
+    fn method_and_codec(
+        &self,
+        source: &Source,
+    ) -> Result<(Option<NamedMethod>, Option<Codec>), CommandError> {
         match self.method {
             _ if !self.secure_aggregation => Ok((self.method, self.codec)),
+            None if matches!(source, Source::Table(_)) => Ok((None, Some(Codec::Masked))),
             None | Some(NamedMethod::Preset(MethodName::FedAvg)) => {
                 Ok((Some(MethodName::FedAvg.into()), Some(Codec::Masked)))
             }
@@ -474,6 +483,6 @@ pub(crate) enum PacingName {
 
 fn only_in_long_help(flag: Arg) -> Arg {
     let is_special =
-        flag.get_help_heading().is_some() || ["best", "height"].contains(&flag.get_id().as_str());
+        flag.get_help_heading().is_some() || ["best", "latest", "height"].contains(&flag.get_id().as_str());
     flag.hide_short_help(is_special)
 }

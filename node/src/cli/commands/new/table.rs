@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use driftless_datasets::{SchemaOptions, name_key};
+use driftless_datasets::{SchemaOptions, TextEncoding, name_key};
 use driftless_protocol::agreed::manifest::{Data, Kind, Schema, Target, Weight};
 
 use crate::cli::flags::GapsName;
@@ -58,14 +58,20 @@ pub(crate) struct TableFlags {
     /// Give a column of this site's private table another name in the session. This may be repeated.
     #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = crate::cli::flags::renaming, requires = "private")]
     pub rename: Vec<(String, String)>,
-    /// Read a value of this site's private table as another one, or as missing if VALUE is empty. This may be repeated.
-    #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = crate::cli::flags::mapping, requires = "private")]
+    /// Read a value of this site's table as another one, or as missing if VALUE is empty. This may be repeated.
+    #[arg(help_heading = "Tables", long, value_name = "COLUMN:OWN=VALUE", value_parser = crate::cli::flags::mapping)]
     pub map: Vec<[String; 3]>,
+    /// The encoding of text files that have no byte order mark, such as windows-1252 [default: utf-8].
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    pub encoding: Option<TextEncoding>,
+    /// Use numbers as they are, even if they look like another unit or like a code for missing values.
+    #[arg(help_heading = "Tables", long)]
+    pub accept_values: bool,
     /// Weight all sites equally instead of by their number of rows.
     #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,
-    /// Start training only when this many members or sites have joined, including this one [default: 2 for a private table
-    /// without an end, and with a privacy budget; otherwise 1].
+    /// Start training only when this many members or sites have joined, including this one. With private data, every round needs that
+    /// many [default: 2 for a private table, and for other private data with an end; otherwise 1].
     #[arg(help_heading = "Sites", long = "min-sites", visible_alias = "min-members", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub start_with: Option<u16>,
 }
@@ -77,7 +83,7 @@ impl TableFlags {
         let TableFlags {
             private: _,
             label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, map,
-            equal, start_with,
+            encoding, accept_values, equal, start_with,
         } = self;
         vec![
             ("--label", label.is_some(), Scope::Schema),
@@ -93,6 +99,8 @@ impl TableFlags {
             ("--sheet", sheet.is_some(), Scope::Workbook),
             ("--rename", !rename.is_empty(), Scope::Workbook),
             ("--map", !map.is_empty(), Scope::Workbook),
+            ("--encoding", encoding.is_some(), Scope::Encoding),
+            ("--accept-values", *accept_values, Scope::Workbook),
             ("--equal-weights", *equal, Scope::Sites),
             ("--min-sites", start_with.is_some(), Scope::Members),
         ]
@@ -130,7 +138,14 @@ impl TableFlags {
             missing: gaps.map(Into::into),
             balance,
             choices,
-            files: TableSettings { sheet, missing: None, renamed: rename.into_iter().collect(), mapped: map },
+            files: TableSettings {
+                sheet,
+                missing: None,
+                renamed: rename.into_iter().collect(),
+                mapped: map,
+                encoding: self.encoding,
+                accepts_values: self.accept_values,
+            },
         }
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::agreed::manifest::{
     Column, Kind, Label, Rows, STRICT_RULES, Scale, Schema, SiteSettings, Target, Weight,
 };
-use crate::agreed::membership::{Declaration, Noise};
+use crate::agreed::membership::{Convergence, Declaration, Noise};
 
 const NOISE: Option<Noise> = Some(Noise { per_record: true, epsilon: 8.0_f32.to_bits() });
 
@@ -54,7 +54,8 @@ impl Sites {
     }
 
     fn declare(&self, site: usize, noise: Option<Noise>, converged: bool) -> Item {
-        let declaration = Declaration { height: self.state.control.height, noise, converged };
+        let convergence = if converged { Convergence::Reached } else { Convergence::Pending };
+        let declaration = Declaration { height: self.state.control.height, noise, convergence };
         Item::Declare(self.signers[site].seal(Domain::Declaration, self.scope(), declaration))
     }
 

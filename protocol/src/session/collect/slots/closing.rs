@@ -127,7 +127,8 @@ impl Slots {
     /// The closings that a proposer would make now: complete slots whose blobs are all here, and
     /// late ones with what is here.
     pub(crate) fn closable(&self, now: Time, ground: Ground<'_>) -> Vec<Closing> {
-        let closing = |(slot, open): (&Slot, &OpenSlot)| Closing { slot: *slot, counted: open.proposable() };
+        let closing =
+            |(slot, open): (&Slot, &OpenSlot)| Closing { slot: *slot, counted: open.countable(ground) };
         let ready = self.ready(now, ground);
         match ground.charter.manifest.combine.encoding() {
             None => ready.map(closing).collect(),
@@ -151,6 +152,7 @@ impl Slots {
         self.next_to_close(ground)
             .filter(move |_| self.held_until.is_none_or(|until| now >= until))
             .filter(move |(slot, open)| self.is_late(now, **slot, open) || open.is_whole())
+            .filter(move |(slot, open)| self.may_close(now, ground, **slot, open))
     }
 
     /// The member that a proposal unfairly omits, if any: before this voter's own deadline it leaves out
@@ -181,7 +183,7 @@ impl Slots {
 
     /// Contributions to an open slot that this voter would propose.
     pub(crate) fn usable(&self, slot: Slot) -> usize {
-        self.open.get(&slot).map_or(0, |open| open.proposable().len())
+        self.open.get(&slot).map_or(0, |open| open.usable().count())
     }
 
     fn next_to_close<'a>(
@@ -191,7 +193,7 @@ impl Slots {
         let closed = &ground.state.control.closed;
         self.open
             .iter()
-            .filter(|(slot, _)| !self.is_paused && closed[usize::from(slot.stream)] == slot.ordinal)
+            .filter(|(slot, _)| !self.is_on_hold && closed[usize::from(slot.stream)] == slot.ordinal)
     }
 
     fn deadline(&self, slot: Slot, open: &OpenSlot) -> Time {

@@ -6,6 +6,7 @@
 mod absences;
 mod announcements;
 mod closing;
+mod minimum;
 mod roster;
 mod slow_uploads;
 mod stragglers;
@@ -129,8 +130,8 @@ pub struct Slots {
     window: u32,
     /// The grace window of each stream, with decoupled pacing.
     graces: Vec<Grace>,
-    /// Whether the owner has paused the session. The open slots keep their contributions meanwhile.
-    is_paused: bool,
+    /// See [`Charter::is_on_hold`].
+    is_on_hold: bool,
     /// Whether rounds are set by time.
     is_timed: bool,
     /// Whether members may skip slots without telling this peer.
@@ -159,7 +160,7 @@ impl Slots {
             push_time: Span::ZERO,
             certified_slot_time: None,
             window: charter.manifest.method.window(),
-            is_paused: false,
+            is_on_hold: false,
             is_timed: false,
             misses_skips: false,
             held_until: None,
@@ -216,10 +217,13 @@ impl Slots {
         self.certified_slot_time = timed.or_else(|| certified_slot_time(ground));
         // This peer may not finish a step for many rounds.
         self.own_slot_time = timed.or(self.own_slot_time);
-        self.gone.retain(|key| ground.state.control.has_part(key));
+        // A peer may disconnect before the block that admits it, so non-members are forgotten only to make room.
+        if self.gone.len() > MAX_GONE / 2 {
+            self.gone.retain(|key| ground.state.control.has_part(key));
+        }
         self.behind.retain(|key| ground.state.control.index_of(key).is_some());
         self.forget_closed(now, ground);
-        if std::mem::replace(&mut self.is_paused, ground.state.control.is_paused()) {
+        if std::mem::replace(&mut self.is_on_hold, ground.charter.is_on_hold(&ground.state.control)) {
             self.open.values_mut().for_each(|open| open.restart_clock(now));
             self.missed.clear();
         }
@@ -409,9 +413,9 @@ impl OpenSlot {
         arrivals
     }
 
-    fn proposable(&self) -> Vec<Counted> {
+    fn usable(&self) -> impl Iterator<Item = &Counted> {
         let good = self.entries.values().filter(|entry| entry.held && entry.rejected.is_none());
-        good.map(|entry| entry.counted.clone()).collect()
+        good.map(|entry| &entry.counted)
     }
 }
 

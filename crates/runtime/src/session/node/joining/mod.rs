@@ -30,7 +30,7 @@ use self::files::{Download, Downloader, ask_until_delivered};
 use super::folder::{self, OWN_TEXTS};
 use super::{Node, NodeError, SessionFiles};
 use crate::engine::check_size;
-use crate::engine::table::TableReader;
+use crate::engine::table::{TableReader, TableSettings};
 use crate::session::readers::member_ticket;
 use crate::session::wait::Scene;
 use driftless_datasets::preparation;
@@ -322,12 +322,13 @@ impl Node {
         }
         let folder = self.inner.folder.session(manifest.id());
         let (manifest, columns) = (manifest.clone(), reading.columns.to_vec());
+        let encoding = TableSettings::read(&folder)?.encoding;
         let made = tokio::task::spawn_blocking(move || {
             preparation::for_session(
                 &manifest,
                 &folder.blobs(),
                 &data,
-                &columns,
+                (&columns, encoding),
                 &folder.path().join(OWN_TEXTS),
             )
         });

@@ -248,6 +248,14 @@ impl Scene {
                     &["they can join with the invitation that `driftless invite` prints"],
                 )
             }
+            Obstacle::TooFewSites { needed } => say(
+                Matter::Beginning,
+                false,
+                &format!("fewer than {needed} sites are training, and a round needs that many"),
+                &[
+                    "training goes on when another site is back. The owner can lower the number with `driftless change --min-sites N`",
+                ],
+            ),
             Obstacle::Draw => say(
                 Matter::Draw,
                 true,
