@@ -178,13 +178,14 @@ def test_every_adapter_of_a_quantized_state_space_model_is_trained(folders):
 
 
 @pytest.mark.parametrize("is_bidirectional", [False, True])
-def test_a_model_that_sees_its_targets_gets_a_warning_before_it_joins(is_bidirectional, folders, caplog, capsys):
+def test_a_model_that_sees_its_targets_is_refused_before_it_joins(is_bidirectional, folders, capsys):
     save_base("gemma3_text", BASE)
     config = json.loads((BASE / "config.json").read_text())
     (BASE / "config.json").write_text(json.dumps(config | {"use_bidirectional_attention": is_bidirectional}))
     assert main(["finetune", "--join=nothing", "--data=chats.jsonl", f"--from={BASE}", f"--dir={folders[0]}"]) == 1
-    assert "validation loss before" in capsys.readouterr().out
-    assert ("sees the tokens that it should predict" in caplog.text) == is_bidirectional
+    printed = capsys.readouterr()
+    assert "validation loss before" in printed.out
+    assert ("sees the tokens that it should predict" in printed.err) == is_bidirectional
 
 
 def test_what_cannot_work_is_refused_before_the_weights_are_read(folders, capsys):

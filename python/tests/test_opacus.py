@@ -87,7 +87,7 @@ def test_a_site_states_its_limit_and_sends_nothing_beyond_it(folders, epsilon):
         for _ in peer.steps(512):
             take_step(peer, model, optimizer, *next(iter(loader))[:2])
             spent.append(engine.get_epsilon(1e-5))
-    sent = command(folders[0], "verify")[-1]["tokens"] // 32
+    sent = command(folders[0], "export", f"--out={folders[1]}", "--as-stored")[-1]["tokens"] // 32
     assert spent[sent] <= epsilon < spent[-1] and len(spent) - sent < 12
 
 

@@ -2,6 +2,7 @@
 
 mod examples;
 mod references;
+mod study;
 
 use std::path::{Path, PathBuf};
 

@@ -142,6 +142,9 @@ const SAMPLES: &[&str] = &[
     "--numeric id",
     "--group family",
     "--one-vs-rest ill",
+    "--time none",
+    "--time dose | --event outcome=ill",
+    "--model linear | --reference outcome=well",
     "--sheet other",
     "--private | --rename dose=amount",
     "--private | --map outcome:ill=sick",
@@ -231,9 +234,11 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
             );
             assert!(!after.stderr.contains("panicked"), "{source} {own}: {after:?}");
             // A site's own files, and the sheet that it reads of them, are not part of the manifest.
-            let is_local = ["--data", "--sheet"].contains(&flag) && source.contains("--private");
+            let is_local =
+                ["--data", "--sheet", "--encoding"].contains(&flag) && source.contains("--private");
             // These samples are what the source gets anyway. Other tests show their effects.
-            let is_usual = ["--latest", "--accept-values", "--no-secure-aggregation"].contains(&flag);
+            let is_usual =
+                ["--latest", "--accept-values", "--no-secure-aggregation", "--time"].contains(&flag);
             match after.code {
                 Some(0) if stable(before) == stable(&after) && !is_local && !is_usual => {
                     ignored.push(format!("{own} with {source}"));

@@ -29,7 +29,8 @@ fn with_table(machine: &Namespace, rows: std::ops::Range<u32>) -> Person {
 
 /// Creates a closed session on private tables.
 fn creates(creator: &Person, options: &str) -> (Running, String) {
-    let argv = "new ward --private --data patients.csv --model linear --threads 1 --least-step 10000";
+    let argv =
+        "new ward --private --data patients.csv --model linear --batch 16 --threads 1 --least-step 10000";
     let mut new = creator.starts(&format!("{argv} {options}"));
     let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     (new, invitation)

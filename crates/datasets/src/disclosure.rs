@@ -5,6 +5,25 @@ pub const MIN_RECORDS: usize = 10;
 /// A value is an outlier if it is this many times as far from the median as that of the tenth farthest record.
 const OUTLYING: f32 = 4.0;
 
+/// Counts different records, up to ten.
+#[derive(Clone, Debug, Default)]
+pub struct Records(Vec<u32>);
+
+impl Records {
+    /// Counts a record, unless it is known.
+    pub fn add(&mut self, record: u32) {
+        if !self.are_enough() && !self.0.contains(&record) {
+            self.0.push(record);
+        }
+    }
+
+    /// Whether they are ten.
+    #[must_use]
+    pub fn are_enough(&self) -> bool {
+        self.0.len() >= MIN_RECORDS
+    }
+}
+
 /// Takes each value with the number of its record, and returns the values without those that a mean or a standard deviation would give away. These are
 /// outliers, and the exceptions in a column that is constant in all but a few records. Nothing is left of too few records.
 pub(crate) fn without_outliers(values: &[(u32, f32)]) -> Vec<f32> {

@@ -25,6 +25,8 @@ pub struct Encoded {
     pub(crate) values: Vec<f32>,
     /// One label per row: a class, or the bits of a standardized regression target.
     pub labels: Vec<u32>,
+    /// The follow-up time of each row, or nothing if the schema has none.
+    pub times: Vec<f32>,
     /// The group of each row, or nothing if the schema has no group column.
     pub(crate) groups: Vec<Option<u64>>,
     pub(crate) inputs: Inputs,
@@ -33,7 +35,15 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    pub(crate) fn row(&self, at: usize) -> &[f32] {
+    /// The hash of a row's group, if it has one.
+    #[must_use]
+    pub fn group(&self, at: usize) -> Option<u64> {
+        self.groups.get(at).copied().flatten()
+    }
+
+    /// A row's number, days or category's index in each input column, or else NaN.
+    #[must_use]
+    pub fn row(&self, at: usize) -> &[f32] {
         &self.values[at * self.inputs.width()..][..self.inputs.width()]
     }
 
@@ -54,6 +64,8 @@ pub fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Enc
     let first = paths.first().ok_or(TableError::NoFiles)?;
     let (mut values, mut labels, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     let has_groups = schema.group_column().is_some();
+    let (time_column, mut times) =
+        (schema.columns.iter().position(|column| matches!(column.holds, Kind::Time(_))), Vec::new());
     let profile = Profile::read_rows(paths, schema, reading, true, &mut |row| {
         values.extend_from_slice(row.stored);
         labels.push(match (row.label, &schema.label.holds) {
@@ -61,10 +73,13 @@ pub fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Enc
             (Value::Listed(class), _) => class,
             _ => 0,
         });
+        times.extend(
+            time_column.map(|at| if let Value::Number(time) = row.values[at] { time } else { f32::NAN }),
+        );
         groups.extend(has_groups.then_some(row.group));
         if values.len() as u64 > MAX_VALUES { Err(TableError::too_large(first)) } else { Ok(()) }
     })?;
-    Ok(Encoded { values, labels, groups, inputs: Inputs::of(schema), profile })
+    Ok(Encoded { values, labels, times, groups, inputs: Inputs::of(schema, reading.is_exact), profile })
 }
 
 /// The first 64 bits of a hash.
@@ -126,7 +141,7 @@ impl<'s> Encoder<'s> {
             marks,
             categories: categories.collect(),
             classes,
-            inputs: Inputs::of(schema),
+            inputs: Inputs::of(schema, sheet.is_exact),
         })
     }
 
@@ -174,10 +189,11 @@ impl<'s> Encoder<'s> {
             values.push(self.value(at, line, cells)?);
             stored.push(match values[at] {
                 _ if matches!(column.holds, Kind::Group | Kind::Ignored) => continue,
+                Value::Missing if self.schema.gaps == Gaps::Dropped => return Ok(false),
+                _ if matches!(column.holds, Kind::Time(_)) => continue,
                 Value::Number(number) => number,
                 Value::Listed(found) => found as f32,
                 Value::Unlisted => self.categories[at].other.map_or(f32::NAN, |other| other as f32),
-                Value::Missing if self.schema.gaps == Gaps::Dropped => return Ok(false),
                 Value::Missing => f32::NAN,
             });
         }
@@ -196,14 +212,20 @@ impl<'s> Encoder<'s> {
         }
         let value = match &column.holds {
             Kind::Group | Kind::Ignored => return Ok(Value::Missing),
-            Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) if cell.is_blank() => Ok(Value::Missing),
-            Kind::Number(_) | Kind::Binned(Bins { date: false, .. }) => number(cell, mark, name),
+            Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) | Kind::Time(_) if cell.is_blank() => {
+                Ok(Value::Missing)
+            }
+            Kind::Number(_) | Kind::Time(_) | Kind::Binned(Bins { date: false, .. }) => {
+                number(cell, mark, name)
+            }
             Kind::Date(_) | Kind::Binned(_) => mark.date(cell, name).and_then(|days| {
                 days.map(Value::Number)
                     .ok_or_else(|| CellError::Date { column: name.clone(), text: cell.to_text() })
             }),
             Kind::Category(known) => match category(&self.categories[at], cell, mark) {
-                Value::Unlisted if mark.is_rules_5() && self.categories[at].other.is_none() => {
+                Value::Unlisted
+                    if (mark.is_rules_5() || self.sheet.is_exact) && self.categories[at].other.is_none() =>
+                {
                     Err(CellError::Word { column: name.clone(), text: cell.to_text(), known: some(known) })
                 }
                 value => Ok(value),

@@ -7,9 +7,14 @@ use driftless_protocol::agreed::manifest::{Scale, Schema};
 /// model.
 pub const LIMIT: f32 = 10.0;
 
-/// The input columns of a schema. A column's value is its number, its days or the index of its category, or else NaN.
+/// The largest magnitude of a standardized input. An exact fit has none.
+pub(crate) fn limit(is_exact: bool) -> f32 {
+    if is_exact { f32::MAX } else { LIMIT }
+}
+
+/// The input columns of a schema, and their [`limit`]. A column's value is its number, its days or the index of its category, or else NaN.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Inputs(Vec<Input>);
+pub(crate) struct Inputs(Vec<Input>, f32);
 
 #[derive(Clone, Debug, PartialEq)]
 struct Input {
@@ -20,7 +25,7 @@ struct Input {
 }
 
 impl Inputs {
-    pub(crate) fn of(schema: &Schema) -> Inputs {
+    pub(crate) fn of(schema: &Schema, is_exact: bool) -> Inputs {
         let kinds = schema.columns.iter().map(|column| &column.holds).filter(|kind| kind.inputs() > 0);
         Inputs(
             kinds
@@ -30,6 +35,7 @@ impl Inputs {
                     ramps: kind.ramps().collect(),
                 })
                 .collect(),
+            limit(is_exact),
         )
     }
 
@@ -46,7 +52,7 @@ impl Inputs {
             _ if value.is_nan() => {}
             None => into[first + value as usize] = 1.0,
             Some(scale) => {
-                into[first] = scale.apply(value).clamp(-LIMIT, LIMIT);
+                into[first] = scale.apply(value).clamp(-self.1, self.1);
                 for (input, (bin, offset)) in into[first + 1..].iter_mut().zip(ramps) {
                     *input = bin.apply(value).clamp(-1.0, 1.0) + offset;
                 }

@@ -37,6 +37,7 @@
 //! | `survey`, `moments`, `describe` | column statistics and schema inference |
 //! | `disclosure` | the values that the statistics of a private column may depend on |
 //! | `bins`, `summary` | the bins of numeric columns, and the schema of several sites |
+//! | `cohort` | the description of all sites' rows, from their summaries |
 //! | `matching`, `categories`, `encode`, `inputs` | matching a file to a schema, and encoding its rows |
 //! | `reading` | the differences between the rules of sessions, and a site's own names and values |
 //! | `profile`, `mismatch`, `missing_codes` | what a site is told about its table, and what is refused |
@@ -45,6 +46,7 @@
 mod bins;
 mod categories;
 mod cell;
+mod cohort;
 mod columnar;
 mod content;
 pub mod datasets;
@@ -86,10 +88,11 @@ mod workbook;
 
 pub use bins::add_bins_at;
 pub use cell::Cell;
+pub use cohort::{Cohort, CohortTable, Stratum};
 pub use content::{is_idx, looks_like_table};
 pub use decoding::TextEncoding;
 pub use describe::{Described, LeftOut, Scaling, SchemaOptions, describe};
-pub use disclosure::MIN_RECORDS;
+pub use disclosure::{MIN_RECORDS, Records};
 pub use encode::{Encoded, Encoder, read};
 pub use error::{CellError, Place, TableError};
 pub use inputs::LIMIT;

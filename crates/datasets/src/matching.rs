@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use driftless_protocol::agreed::manifest::Schema;
+use driftless_protocol::agreed::manifest::{Kind, Schema};
 
 use crate::error::{TableError, some};
 use crate::reading::{Dialect, Reading};
@@ -57,8 +57,13 @@ pub(crate) fn renamed(sheet: &Sheet, reading: &Reading) -> Result<Vec<String>, T
 pub(crate) type Positions = (Vec<Option<usize>>, Option<usize>);
 
 pub(crate) fn positions(sheet: &Sheet, schema: &Schema) -> Result<Positions, TableError> {
-    let inputs =
-        || schema.columns.iter().filter(|column| column.holds.inputs() > 0).map(|column| &column.name);
+    let inputs = || {
+        schema
+            .columns
+            .iter()
+            .filter(|column| !matches!(column.holds, Kind::Group | Kind::Ignored))
+            .map(|column| &column.name)
+    };
     let missing: Vec<String> =
         inputs().filter(|name| !sheet.has_header() || find(sheet, name).is_none()).cloned().collect();
     let numbered: Option<Vec<usize>> = schema.columns.iter().map(|column| number_of(&column.name)).collect();

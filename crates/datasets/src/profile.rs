@@ -82,7 +82,7 @@ impl Tally {
 /// A row that is used.
 pub(crate) struct Row<'r> {
     /// By the schema's columns.
-    values: &'r [Value],
+    pub values: &'r [Value],
     /// By its input columns.
     pub stored: &'r [f32],
     pub label: Value,

@@ -25,6 +25,8 @@ pub enum Dialect {
 pub struct Reading {
     /// How cells are interpreted.
     pub dialect: Dialect,
+    /// Whether the rows are for an exact fit. Numbers are then not clamped, and an unlisted category is an error.
+    pub is_exact: bool,
     /// The encoding of a text file, if the user has named it.
     pub encoding: Option<TextEncoding>,
     /// The sheet of each workbook. By default it is the first that holds a table.
@@ -39,6 +41,7 @@ impl Reading {
     /// The default reading of sessions under rules 5, and of the simulator.
     pub const RULES_5: Reading = Reading {
         dialect: Dialect::Rules5,
+        is_exact: false,
         encoding: None,
         sheet: None,
         renamed: BTreeMap::new(),
@@ -89,6 +92,11 @@ impl Reading {
             (true, false) => Dialect::Rules6,
             (true, true) => Dialect::Strict,
         };
-        Reading { dialect, sheet: sheet.map(str::to_owned), ..Reading::default() }
+        Reading {
+            dialect,
+            is_exact: manifest.method.is_exact(),
+            sheet: sheet.map(str::to_owned),
+            ..Reading::default()
+        }
     }
 }

@@ -80,6 +80,7 @@ pub struct Sheet {
     /// By column, the replacement of each mapped value, by the key of its spellings.
     mapped: BTreeMap<usize, HashMap<String, String>>,
     pub(crate) dialect: Dialect,
+    pub(crate) is_exact: bool,
 }
 
 impl Sheet {
@@ -122,6 +123,7 @@ impl Sheet {
             layout,
             mapped: BTreeMap::new(),
             dialect,
+            is_exact: reading.is_exact,
         };
         sheet.names = crate::matching::renamed(&sheet, reading)?;
         for [column, own, value] in reading.mapped_values() {

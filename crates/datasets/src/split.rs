@@ -40,7 +40,7 @@ pub fn split(
     if repeats == Repeats::Apart {
         rows.profile.check_groups(path)?;
     }
-    let group = |at: usize| rows.groups.get(at).copied().flatten();
+    let group = |at: usize| rows.group(at);
     let are_apart = repeats == Repeats::Apart || has_few_combinations(&rows, dialect);
     let (mut seen, mut bytes, mut inputs) = (HashMap::new(), Vec::new(), Vec::new());
     let mut hash = |at: usize| {

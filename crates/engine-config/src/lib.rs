@@ -76,6 +76,9 @@ pub fn shape_of(model: &Model) -> Shape {
             layers: usize::from(shape.layers),
             classes: shape.outputs as usize,
         }),
+        Model::Regression(model::RegressionShape { inputs, outputs, .. }) => {
+            shape_of(&Model::Dense(model::DenseShape { inputs, hidden: 0, layers: 0, outputs }))
+        }
         Model::Ensemble(shape) => shape_of(&Model::Dense(shape.whole())),
         Model::External(_) => Shape::Logistic(LogisticShape { inputs: 0, regularization: 0.0 }),
         Model::Logistic(shape) => Shape::Logistic(LogisticShape {

@@ -39,4 +39,4 @@ pub use inputs::Inputs;
 pub use model::{ModelFolder, is_model_file};
 pub use page::{Cell, Page};
 pub use panics::caught;
-pub use text::{printable, table, without_formula};
+pub use text::{printable, significant, table, without_formula};

@@ -59,6 +59,16 @@ fn is_formula(text: &str) -> bool {
     text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_number
 }
 
+/// A number with this many significant digits, or with all digits of its integer part.
+#[must_use]
+pub fn significant(value: f64, digits: usize) -> String {
+    match value.abs().log10().floor() {
+        _ if value == 0.0 => "0".into(),
+        exponent @ -4.0..=6.0 => format!("{value:.*}", (digits as f64 - 1.0 - exponent).max(0.0) as usize),
+        _ => format!("{value:.*e}", digits - 1),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

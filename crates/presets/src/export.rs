@@ -2,8 +2,8 @@
 
 use driftless_compute::{Shape, Tensor};
 use driftless_datasets::Layer;
-use safetensors::SafeTensorError;
 use safetensors::tensor::{Dtype, TensorView};
+use safetensors::{SafeTensorError, SafeTensors};
 
 /// The model's layers, for ONNX.
 #[must_use]
@@ -44,4 +44,20 @@ pub fn weights(shape: &Shape, parameters: &[f32]) -> Result<Vec<u8>, SafeTensorE
         view.map(|view| (tensor.name, view))
     });
     safetensors::serialize(views.collect::<Result<Vec<_>, _>>()?, None)
+}
+
+/// The parameters in a file that [`weights`] has written. It fails if the file is of another shape.
+pub fn parameters(shape: &Shape, file: &[u8]) -> Result<Vec<f32>, String> {
+    let (file, mut parameters) =
+        (SafeTensors::deserialize(file).map_err(|error| error.to_string())?, Vec::new());
+    for tensor in shape.tensors() {
+        let view = file
+            .tensor(&tensor.name)
+            .ok()
+            .filter(|view| view.dtype() == Dtype::F32 && view.shape() == tensor.shape);
+        let view =
+            view.ok_or_else(|| format!("it lacks the tensor {} of shape {:?}", tensor.name, tensor.shape))?;
+        parameters.extend(view.data().as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)));
+    }
+    Ok(parameters)
 }

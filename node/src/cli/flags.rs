@@ -4,9 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::error::{CommandError, no_privacy};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use driftless_compute::huggingface::Quantization;
+use driftless_datasets::SchemaOptions;
 use driftless_datasets::TextEncoding;
 use driftless_protocol::agreed::manifest::{Gaps, Manifest};
 
@@ -14,7 +16,6 @@ use crate::creation::source::pretrained::Pretrained;
 use crate::creation::validation::Validation;
 use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, Settings};
-use crate::error::{CommandError, no_privacy};
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::engine::thread::slow_down;
 use driftless_runtime::privacy::stated::Stated;
@@ -172,6 +173,39 @@ pub(super) fn mapping(text: &str) -> Result<[String; 3], &'static str> {
         .map(|(column, (own, value))| [column, own, value].map(|part| part.trim().to_owned()))
         .filter(|[column, own, _]| !column.is_empty() && !own.is_empty())
         .ok_or("give the column, your value and the session's, as in sex:M=male")
+}
+
+// The flags of survival data, for `new` and `summarize`.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct SurvivalFlags {
+    /// The column of follow-up times, for a Cox model of a private table. Give none if a table only looks like survival data.
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    pub time: Option<String>,
+    /// The column that says whether the event has happened, in place of --label. VALUE is needed unless it is 1, yes, true or dead.
+    #[arg(help_heading = "Tables", long, value_name = "NAME[=VALUE]", requires = "time", conflicts_with_all = ["label", "classes"])]
+    pub event: Option<String>,
+}
+
+impl SurvivalFlags {
+    /// Adds the time and the event to the options of a schema.
+    pub(crate) fn apply(&self, options: SchemaOptions) -> Result<SchemaOptions, CommandError> {
+        if self.time.as_ref().is_some_and(|time| time != SchemaOptions::NONE) != self.event.is_some() {
+            return Err(CommandError::Usage(
+                "--time and --event each need a column, and are given together".into(),
+            ));
+        }
+        let event = self
+            .event
+            .as_deref()
+            .map(|event| event.split_once('=').map_or((event, None), |(name, value)| (name, Some(value))));
+        let label = event.map(|(name, _)| name.to_owned()).or(options.label);
+        Ok(SchemaOptions {
+            label,
+            time: self.time.clone(),
+            event: event.and_then(|(_, value)| value).map(String::from),
+            ..options
+        })
+    }
 }
 
 /// Parses `--rename`.

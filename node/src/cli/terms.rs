@@ -195,7 +195,8 @@ struct SessionTerms {
     has_round_keys: bool,
     #[serde(skip)]
     weighs_rows: bool,
-    rows_per_update: u64,
+    /// The sums of an exact fit cover all rows.
+    rows_per_update: Option<u64>,
     /// Whether the updates of sites without a privacy budget include their mean gradient.
     drift_correction: bool,
     /// This site's own differential privacy.
@@ -234,7 +235,7 @@ impl SessionTerms {
             secure_aggregation: charter.is_masked(),
             has_round_keys: charter.features.round_keys,
             weighs_rows: charter.features.site_weight.is_some_and(|weight| weight != Weight::Equal),
-            rows_per_update: rows_per_update(manifest),
+            rows_per_update: (!manifest.method.is_exact()).then(|| rows_per_update(manifest)),
             drift_correction: manifest.gradients().is_some(),
             privacy,
             disclosures: match manifest.data.is_private() {
@@ -271,7 +272,7 @@ impl SessionTerms {
             ("decided by", decided_by),
         ];
         rows.push(("data", data.into()));
-        if self.owner.is_some() {
+        if self.owner.is_some() && self.rows_per_update.is_some() {
             let period = if self.private { "lengthen the period" } else { "change the period" };
             let what = format!(
                 "the creator can move the end, change the learning rate, {period}, pause, roll back, remove members, and hand these \
@@ -282,7 +283,10 @@ impl SessionTerms {
         if self.private {
             rows.push(("secure aggregation", self.aggregation()));
             rows.push(("differential privacy", self.noise()));
-            rows.push(("rows per update", format!("{} or more are planned", self.rows_per_update)));
+            let planned = self
+                .rows_per_update
+                .map_or("all that are complete".into(), |rows| format!("{rows} or more are planned"));
+            rows.push(("rows per update", planned));
         }
         let titles = std::iter::once("leaves this site").chain(std::iter::repeat(""));
         rows.extend(titles.zip(self.disclosures.iter().map(Disclosed::text)));
@@ -328,10 +332,11 @@ impl SessionTerms {
                  secure aggregation hides little; `driftless schema` says if that is so".into(),
             );
         }
-        if self.private && self.privacy.is_none() && self.rows_per_update < FEW_ROWS {
+        if let Some(rows @ ..FEW_ROWS) =
+            self.rows_per_update.filter(|_| self.private && self.privacy.is_none())
+        {
             warnings.push(format!(
-                "warning: an update from {} rows can reveal those rows; --require-rows N refuses such a session",
-                self.rows_per_update
+                "warning: an update from {rows} rows can reveal those rows; --require-rows N refuses such a session"
             ));
         }
         warnings

@@ -9,6 +9,7 @@ use crate::daemon::settings::ConfigError;
 use driftless_network::control::both;
 use driftless_network::directory::PORT;
 use driftless_runtime::session::node::{EVERYWHERE, Listen};
+use driftless_runtime::store::{Folder, StoreError};
 
 pub(crate) fn listen_addresses(texts: &[String]) -> Result<Listen, ConfigError> {
     if texts.is_empty() {
@@ -26,6 +27,14 @@ pub(crate) fn listen_addresses(texts: &[String]) -> Result<Listen, ConfigError> 
     let next = if data.port() == 0 { Some(0) } else { data.port().checked_add(1) };
     let port = next.ok_or_else(|| ConfigError::Address { text: data.to_string(), purpose: "listen on" })?;
     Ok(Listen::At { control, data: SocketAddr::new(data.ip(), port) })
+}
+
+/// The address of the control plane of a node with this data folder, unless its port is still to be chosen.
+pub(crate) fn control_address(folder: &Folder, listen: &Listen) -> Result<Option<SocketAddr>, StoreError> {
+    Ok(match listen {
+        Listen::Kept(ip) => folder.port()?.map(|port| SocketAddr::new(*ip, port)),
+        Listen::At { data, .. } => data.port().checked_sub(1).map(|port| SocketAddr::new(data.ip(), port)),
+    })
 }
 
 /// Parses a text into multiaddresses and the corresponding socket address.

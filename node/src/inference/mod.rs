@@ -2,6 +2,7 @@
 
 pub(crate) mod generation;
 mod pieces;
+pub(crate) mod table;
 
 use driftless_compute::{CpuEngine, EngineOptions, Optimizer, Shape, TrainedShape};
 use driftless_protocol::agreed::state::State;

@@ -44,7 +44,8 @@ impl ScheduleSettings {
             | Method::TernLoCo(_)
             | Method::SparseLoCo(_)
             | Method::Ef21(_)
-            | Method::FedAdam(_) => ScheduleSettings::Steps(steps),
+            | Method::FedAdam(_)
+            | Method::Newton(_) => ScheduleSettings::Steps(steps),
             Method::Co2(_) => ScheduleSettings::Co2 { open_slots: Co2::WINDOW },
             Method::OneByte(method) => ScheduleSettings::Batches { max_steps: method.batch_steps },
             Method::FedCompass(_) => ScheduleSettings::Assignments,

@@ -72,7 +72,7 @@ impl Charter {
 
     /// The number of sites without which the session does not go on. It is 0 if its minimum applies only to the start.
     pub fn min_sites(&self, control: &ControlPage) -> usize {
-        if !self.manifest.keeps_minimum {
+        if !self.manifest.keeps_minimum && !self.manifest.method.is_exact() {
             return 0;
         }
         let mut changed =

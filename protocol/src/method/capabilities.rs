@@ -23,7 +23,8 @@ impl Method {
             | Method::SparseLoCo(_)
             | Method::TernLoCo(_)
             | Method::Co2(_)
-            | Method::FedAdam(_) => Exchange::Differences,
+            | Method::FedAdam(_)
+            | Method::Newton(_) => Exchange::Differences,
             Method::Ef21(_) => Exchange::Gradients,
             Method::OneByte(_) => Exchange::Lockstep,
             Method::FedCompass(_) => Exchange::Asynchronous,
@@ -45,9 +46,14 @@ impl Method {
         self.exchange() == Exchange::Gradients
     }
 
-    /// Whether an update is one step of SGD at a rate of 1, and the manifest's learning rate is that of the outer step.
+    /// Whether an update is a gradient at the outer parameters, and only the outer step moves those.
     pub fn sums_gradients(&self) -> bool {
-        matches!(self, Method::FedAdam(_))
+        matches!(self, Method::FedAdam(_) | Method::Newton(_))
+    }
+
+    /// Whether the same sites fit a regression model to all their rows, in a fixed number of rounds.
+    pub fn is_exact(&self) -> bool {
+        matches!(self, Method::Newton(_))
     }
 
     /// Whether members train with an inner optimizer.
@@ -67,12 +73,12 @@ impl Method {
 
     /// Whether voters can clip the updates of a slot by their norms.
     pub fn allows_clipping(&self) -> bool {
-        self.has_periodic_slots() && self.codec() != Some(Codec::Masked)
+        self.has_periodic_slots() && self.codec() != Some(Codec::Masked) && !self.is_exact()
     }
 
     /// Whether a site can clip its update and add noise. Nothing that was left out may be carried into the next update.
     pub fn allows_noise(&self) -> bool {
-        self.takes_optimizer_steps() && self.feedback().is_none()
+        self.takes_optimizer_steps() && self.feedback().is_none() && !self.is_exact()
     }
 
     /// Whether the method works with only the sum of whole updates, as secure aggregation requires.
@@ -104,7 +110,8 @@ impl Method {
             | Method::Ef21(_)
             | Method::OneByte(_)
             | Method::FedCompass(_)
-            | Method::FedAdam(_) => return false,
+            | Method::FedAdam(_)
+            | Method::Newton(_) => return false,
         }
         true
     }

@@ -7,6 +7,7 @@
 pub mod aggregate;
 pub mod buffers;
 mod capabilities;
+pub mod cholesky;
 pub(crate) mod chunk_clip;
 pub mod co2;
 pub mod codec;
@@ -20,6 +21,7 @@ pub mod fedhyper;
 pub(crate) mod full_weights;
 pub mod masking;
 mod name;
+mod newton;
 pub mod norm;
 mod numbers;
 pub mod one_byte;
@@ -47,6 +49,7 @@ pub use error_feedback::Residual;
 pub use fed_adam::FedAdam;
 pub use fedcompass::FedCompass;
 pub use name::{MethodName, UnknownMethod};
+pub use newton::Newton;
 pub use numbers::MethodNumberError;
 pub use one_byte::OneByte;
 pub(crate) use outer_optimizer::OuterOptimizer;
@@ -82,6 +85,8 @@ pub enum Method {
     /// Reddi et al. 2021, arXiv 2003.00295, with one local step.
     #[serde(rename = "fedadam")]
     FedAdam(FedAdam),
+    /// Newton's method on the sum of the sites' log-likelihoods.
+    Newton(Newton),
 }
 
 impl Method {
@@ -93,7 +98,8 @@ impl Method {
             | Method::Ef21(_)
             | Method::OneByte(_)
             | Method::TernLoCo(_)
-            | Method::FedAdam(_) => 1,
+            | Method::FedAdam(_)
+            | Method::Newton(_) => 1,
             Method::Co2(_) => Co2::WINDOW,
             // Updates are asynchronous, so there are no slots.
             Method::FedCompass(_) => 0,
@@ -110,7 +116,8 @@ impl Method {
             | Method::Ef21(_)
             | Method::OneByte(_)
             | Method::FedCompass(_)
-            | Method::FedAdam(_) => 1,
+            | Method::FedAdam(_)
+            | Method::Newton(_) => 1,
         }
     }
 
@@ -125,6 +132,7 @@ impl Method {
             Method::OneByte(_) => OneByte::ARRAYS,
             Method::FedCompass(_) => FedCompass::ARRAYS,
             Method::FedAdam(_) => FedAdam::ARRAYS,
+            Method::Newton(_) => Newton::ARRAYS,
         }
     }
 
@@ -138,6 +146,7 @@ impl Method {
             Method::Ef21(method) => Some(method.codec),
             Method::FedCompass(method) => Some(method.codec),
             Method::FedAdam(method) => Some(method.codec),
+            Method::Newton(method) => Some(method.codec),
             Method::OneByte(_) => None,
         }
     }
@@ -206,7 +215,8 @@ impl Method {
             | Method::Ef21(_)
             | Method::OneByte(_)
             | Method::FedCompass(_)
-            | Method::FedAdam(_) => None,
+            | Method::FedAdam(_)
+            | Method::Newton(_) => None,
         }
     }
 
@@ -220,7 +230,7 @@ impl Method {
             Method::Ef21(method) => method.batches,
             Method::OneByte(method) => method.batch_steps,
             Method::FedCompass(method) => method.most_steps,
-            Method::FedAdam(_) => 1,
+            Method::FedAdam(_) | Method::Newton(_) => 1,
         }
     }
 
@@ -289,7 +299,7 @@ impl Method {
             Method::Ef21(method) => method.batches = steps,
             Method::OneByte(method) => method.batch_steps = steps,
             Method::FedCompass(method) => method.most_steps = steps,
-            Method::FedAdam(_) => {}
+            Method::FedAdam(_) | Method::Newton(_) => {}
         }
     }
 
@@ -303,6 +313,7 @@ impl Method {
             Method::Ef21(method) => method.codec = to,
             Method::FedCompass(method) => method.codec = to,
             Method::FedAdam(method) => method.codec = to,
+            Method::Newton(method) => method.codec = to,
             Method::OneByte(_) => {}
         }
     }
@@ -335,6 +346,7 @@ impl Method {
             Method::OneByte(method) => method.check(),
             Method::FedCompass(method) => method.check(),
             Method::FedAdam(method) => method.check(),
+            Method::Newton(method) => method.check(),
         }
     }
 }

@@ -58,7 +58,9 @@ impl Method {
                 OuterOptimizer::Descent { eta: method.gamma }.step(arrays, mean);
             }
             (Method::OneByte(_), Some(_)) => panic!("a batch of steps is replayed"),
-            (Method::FedAdam(_), Some(_)) => panic!("its step depends on the schedule"),
+            (Method::FedAdam(_) | Method::Newton(_), Some(_)) => {
+                panic!("its step depends on more than the mean")
+            }
             (Method::FedCompass(_), Some(_)) => panic!("updates are merged one by one"),
         }
     }

@@ -12,6 +12,7 @@ mod language;
 pub mod layout;
 mod llama;
 mod names;
+mod regression;
 mod small;
 mod token_rows;
 
@@ -25,6 +26,7 @@ pub(crate) use external::MAX_GROUP_SIZE;
 pub use gpt::GptShape;
 pub use language::{Adapters, Family, LanguageShape};
 pub use llama::LlamaShape;
+pub use regression::{RegressionLayout, RegressionShape};
 pub use small::{CnnShape, DenseShape, LogisticShape, MlpShape};
 pub use token_rows::TokenRowsShape;
 
@@ -52,6 +54,8 @@ pub enum Model {
     External(ExternalShape),
     /// Several MLPs whose outputs are averaged, on a table with a schema.
     Ensemble(EnsembleShape),
+    /// A linear, logistic, multinomial or Cox model that is fitted exactly.
+    Regression(RegressionShape),
 }
 
 /// How a tensor is initialized.
@@ -213,6 +217,7 @@ impl Model {
             Model::Llama(shape) => shape.check()?,
             Model::Dense(shape) => shape.check()?,
             Model::Ensemble(shape) => shape.check()?,
+            Model::Regression(shape) => shape.check()?,
             Model::Language(shape) => shape.check()?,
             Model::TokenRows(shape) => shape.check()?,
             Model::External(shape) => shape.check()?,
@@ -230,6 +235,7 @@ impl Model {
             Model::Llama(shape) => DecoderShape::from(*shape).tensors(),
             Model::Dense(shape) => shape.tensors(),
             Model::Ensemble(shape) => shape.tensors(),
+            Model::Regression(shape) => shape.tensors(),
             Model::Language(shape) => shape.tensors(),
             Model::TokenRows(shape) => shape.tensors(),
             Model::External(shape) => shape.tensors(),
@@ -248,6 +254,7 @@ impl Model {
             | Model::Logistic(_)
             | Model::Dense(_)
             | Model::Ensemble(_)
+            | Model::Regression(_)
             | Model::TokenRows(_) => {
                 self.tensors().iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len()))
             }
@@ -265,9 +272,14 @@ impl Model {
             Model::Dense(shape) => shape.layers.saturating_add(1),
             Model::Ensemble(shape) => shape.layers.saturating_add(1),
             Model::Cnn(_) => CnnShape::LAYERS,
-            Model::Logistic(_) => 1,
+            Model::Logistic(_) | Model::Regression(_) => 1,
             Model::External(shape) => shape.parameters.min(512) as u16,
         }
+    }
+
+    /// The sizes of an exact fit, if this is one.
+    pub fn regression(&self) -> Option<RegressionShape> {
+        if let Model::Regression(shape) = self { Some(*shape) } else { None }
     }
 
     /// Whether the other model has the same architecture, regardless of size.
@@ -293,6 +305,7 @@ impl Model {
             | Model::Logistic(_)
             | Model::Dense(_)
             | Model::Ensemble(_)
+            | Model::Regression(_)
             | Model::External(_) => None,
         }
     }
@@ -332,6 +345,7 @@ impl Model {
             Model::Logistic(shape) => Some((shape.inputs, 2)),
             Model::Dense(shape) => Some((shape.inputs, shape.outputs)),
             Model::Ensemble(shape) => Some((shape.inputs, shape.outputs)),
+            Model::Regression(shape) => Some((shape.inputs, shape.outputs)),
         }
     }
 }

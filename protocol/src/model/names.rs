@@ -127,6 +127,7 @@ impl<'de> Deserialize<'de> for Model {
                     TokenRows(super::TokenRowsShape),
                     External(super::ExternalShape),
                     Ensemble(super::EnsembleShape),
+                    Regression(super::RegressionShape),
                 }
                 Ok(match Shape::deserialize(MapAccessDeserializer::new(map))? {
                     Shape::Gpt(shape) => Model::Gpt(shape),
@@ -139,6 +140,7 @@ impl<'de> Deserialize<'de> for Model {
                     Shape::TokenRows(shape) => Model::TokenRows(shape),
                     Shape::External(shape) => Model::External(shape),
                     Shape::Ensemble(shape) => Model::Ensemble(shape),
+                    Shape::Regression(shape) => Model::Regression(shape),
                 })
             }
         }

@@ -266,6 +266,7 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
             .map_or(0, |model| of_texts(&model.family, rows, model.adapters.is_some())),
         Model::Mlp(shape) => dense(shape.inputs, shape.layers, shape.hidden, shape.classes),
         Model::Dense(shape) => dense(shape.inputs, shape.layers, shape.hidden, shape.outputs),
+        Model::Regression(shape) => dense(shape.inputs, 0, 0, shape.outputs),
         Model::Ensemble(shape) => dense(shape.inputs, shape.layers, shape.whole().hidden, shape.outputs),
         // Feature maps and their im2col buffers, before and after each pooling.
         Model::Cnn(shape) => {

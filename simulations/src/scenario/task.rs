@@ -119,6 +119,7 @@ impl Scenario {
             ignored,
             private: self.is_private(),
             accepts_values: true,
+            time: Some(SchemaOptions::NONE.into()),
             ..SchemaOptions::default()
         };
         let reading = Reading::RULES_5;

@@ -117,7 +117,7 @@ fn risks_are_calibrated_with_noise_and_with_balance() {
         .refused(1, &["does not cover that choice"]);
 
     let pooled = Site::with(&risks(0..6000));
-    assert_eq!(pooled.create("--balance --stop-at 60000 --tokens 60000").0.wait(), Some(0));
+    assert_eq!(pooled.create("--min-sites 1 --balance --stop-at 60000 --tokens 60000").0.wait(), Some(0));
     // The best rule finds 90% of the ill, and 52% of the others.
     assert!(evaluate(&pooled) > 0.66);
 }

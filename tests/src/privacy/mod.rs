@@ -3,6 +3,7 @@
 mod budget;
 mod consortium;
 mod creating;
+mod exact;
 mod joining;
 mod leaks;
 mod pooled;
@@ -67,8 +68,10 @@ impl Site {
 
     /// Creates the private session `ward`, and returns its invitation too.
     fn create(&self, flags: &str) -> (Running, String) {
+        // A setting of gradient descent declines the exact fit.
+        let batch = if flags.contains("--batch") { "" } else { "--batch 16" };
         let mut creator =
-            self.start(&format!("new ward --data TABLE --private --model linear --seed 1 {flags}"));
+            self.start(&format!("new ward --data TABLE --private --model linear --seed 1 {batch} {flags}"));
         let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
         (creator, invitation)
     }

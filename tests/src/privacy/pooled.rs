@@ -58,7 +58,9 @@ fn masks_are_the_default_from_three_sites_on_unless_they_are_declined() {
         ("--min-sites 32", "fedadam", true),
         ("--min-sites 3 --no-secure-aggregation", "fedadam", false),
         ("--secure-aggregation", "fedadam", true),
-        ("--min-sites 3 --model linear", "streaming-diloco", true),
+        ("--min-sites 3 --model linear", "newton", true),
+        ("--model linear", "newton", false),
+        ("--min-sites 3 --model linear --epochs 3", "streaming-diloco", true),
         ("--min-sites 3 --period 10", "streaming-diloco", true),
         ("--min-sites 3 --method fedcompass", "fedcompass", false),
     ] {

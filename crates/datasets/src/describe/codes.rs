@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::cell::Cell;
-use crate::disclosure::MIN_RECORDS;
+use crate::disclosure::Records;
 use crate::survey::{Column, MAX_TEXTS, Meaning, Stored};
 
 /// The longest value that a schema can list.
@@ -24,8 +24,7 @@ pub(super) struct Code {
     key: String,
     /// The most frequent spelling.
     name: String,
-    /// Up to `MIN_RECORDS` of the records that have it.
-    records: Vec<u32>,
+    records: Records,
 }
 
 impl Code {
@@ -34,7 +33,7 @@ impl Code {
     }
 
     pub(super) fn is_rare(&self) -> bool {
-        self.records.len() < MIN_RECORDS
+        !self.records.are_enough()
     }
 }
 
@@ -121,9 +120,7 @@ pub(super) fn count(column: &Column, has_words: bool, records: &[u32]) -> Codes 
         let Some((index, _, rows)) = spelling else { continue };
         let code = &mut codes.values[*index];
         (*rows, code.rows) = (*rows + 1, code.rows + 1);
-        if code.is_rare() && !code.records.contains(record) {
-            code.records.push(*record);
-        }
+        code.records.add(*record);
     }
     let mut spellings: Vec<_> = spellings.into_values().flatten().collect();
     spellings.sort_unstable_by(|one, other| one.2.cmp(&other.2).then(other.1.cmp(&one.1)));

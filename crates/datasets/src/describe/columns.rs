@@ -75,6 +75,7 @@ impl Table<'_> {
         let verdict = match numbers == column.filled {
             _ if self.roles.ignored.contains(&at) => Verdict::leave_out("it is named by --ignore"),
             _ if self.roles.group == Some(at) => Verdict::keep(Kind::Group),
+            _ if self.roles.time == Some(at) => Verdict::keep(self.time(at)?),
             _ if self.roles.categorical.contains(&at) => self.categories(at, &self.codes(at)),
             _ if column.filled == 0 => Verdict::leave_out(self.sheet.why_empty()),
             true if is_numeric || column.has_fractions && !names::is_code(name) => self.numbers(at),

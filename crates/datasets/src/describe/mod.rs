@@ -5,13 +5,16 @@ mod columns;
 mod label;
 mod names;
 mod rare;
+mod strata;
 mod subjects;
+mod survival;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
 
+use crate::cohort::Stratum;
 use crate::disclosure::MIN_RECORDS;
 use crate::error::{CellError, TableError};
 use crate::matching::named;
@@ -56,6 +59,10 @@ pub struct SchemaOptions {
     pub numeric: Vec<String>,
     /// The column whose rows stay together in the split. By default it is found by its name, and `none` declines that.
     pub group: Option<String>,
+    /// The column of follow-up times. Without one, a table that looks like survival data is refused, and `none` declines that.
+    pub time: Option<String>,
+    /// With a time, the value of the label that is the event, unless it is the usual one.
+    pub event: Option<String>,
     /// The only class to list. All others become one.
     pub one_vs_rest: Option<String>,
     /// Whether the schema must not list rare values.
@@ -69,8 +76,8 @@ pub struct SchemaOptions {
 }
 
 impl SchemaOptions {
-    /// The value of `group` that declines one.
-    pub const NO_GROUP: &str = "none";
+    /// The value of `group` or `time` that declines one.
+    pub const NONE: &str = "none";
 
     /// A model that is given with all its sizes expects every column of numbers as an input.
     fn keeps_all_numbers(&self) -> bool {
@@ -89,6 +96,8 @@ pub struct Described {
     pub left_out: Vec<LeftOut>,
     /// In a private table, the quantiles of each numeric column that has enough values.
     pub quantiles: BTreeMap<String, Vec<f32>>,
+    /// For a summary, the description of its rows.
+    pub cohort: Vec<Stratum>,
 }
 
 /// A column that is not used as a feature.
@@ -143,13 +152,19 @@ pub fn describe(
         roles: &roles,
     };
     let at = table.label()?;
-    let mut label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
+    if options.time.is_none() {
+        table.check_no_survival(at)?;
+    }
+    let holds =
+        if roles.time.is_some() { table.event(at, options.event.as_deref())? } else { table.target(at)? };
+    let mut label = Label { name: first.names()[at].clone(), holds };
     let (mut described, mut left_out, mut quantiles) = (Vec::new(), Vec::new(), BTreeMap::new());
     if matches!(label.holds, Target::Value(_)) {
         table.check_missing_codes(at)?;
     }
-    advice.extend(table.hide_rare_classes(at, &mut label.holds)?);
-    advice.extend(names::survival_warning(first.names(), at));
+    if roles.time.is_none() {
+        advice.extend(table.hide_rare_classes(at, &mut label.holds)?);
+    }
     let is_sparse = |at: usize| options.private && moments[at].count == 0;
     let too_few = format!(
         "it has values in fewer than {MIN_RECORDS} {}, which its mean would disclose; --schema can describe it",
@@ -204,7 +219,8 @@ pub fn describe(
     if !options.is_summary {
         schema.check()?;
     }
-    Ok((Described { schema, rows, left_out, quantiles }, advice))
+    let cohort = if options.is_summary { table.strata(&schema, at) } else { Vec::new() };
+    Ok((Described { schema, rows, left_out, quantiles, cohort }, advice))
 }
 
 /// The indices of the columns that the user named.
@@ -214,6 +230,7 @@ struct Roles {
     categorical: Vec<usize>,
     numeric: Vec<usize>,
     group: Option<usize>,
+    time: Option<usize>,
 }
 
 impl Roles {
@@ -233,7 +250,8 @@ impl Roles {
             ignored: all(&options.ignored, "--ignore")?,
             categorical: all(&options.categorical, "--categorical")?,
             numeric: all(&options.numeric, "--numeric")?,
-            group: one(&options.group.clone().filter(|name| name != SchemaOptions::NO_GROUP), "--group")?,
+            group: one(&options.group.clone().filter(|name| name != SchemaOptions::NONE), "--group")?,
+            time: one(&options.time.clone().filter(|name| name != SchemaOptions::NONE), "--time")?,
         };
         let flags = |at: usize| {
             let lists = [
@@ -242,6 +260,7 @@ impl Roles {
                 &roles.numeric,
                 roles.group.as_slice(),
                 roles.label.as_slice(),
+                roles.time.as_slice(),
             ];
             lists.iter().filter(|list| list.contains(&at)).count()
         };
@@ -249,7 +268,7 @@ impl Roles {
             None => Ok(roles),
             Some(at) => {
                 let reason = format!(
-                    "{} is named by two of --label, --ignore, --categorical, --numeric and --group",
+                    "{} is named by two of --label, --ignore, --categorical, --numeric, --time and --group",
                     sheet.names()[at]
                 );
                 Err(TableError::file(sheet.path(), reason))

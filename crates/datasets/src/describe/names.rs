@@ -34,7 +34,7 @@ const IDENTIFIERS: [&str; 4] = ["id", "identifier", "nr", "name"];
 const CODES: [&str; 9] = ["code", "zip", "zipcode", "postcode", "postal", "plz", "icd", "cpt", "snomed"];
 
 /// A name's words in lower case, split at punctuation, digits and capitals: `PatientID_2` has `patient` and `id`.
-fn words(name: &str) -> Vec<String> {
+pub(super) fn words(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     for one in name.chars() {
         if one.is_uppercase() && spaced.ends_with(char::is_lowercase) {
@@ -96,46 +96,9 @@ pub(super) fn looks_personal(value: &str) -> bool {
     ((2..=4).contains(&words.len()) && words.into_iter().all(is_capitalized)) || value.contains('@')
 }
 
-/// A warning if the `label` is an event or its time, and another column is the other half of that pair.
-pub(super) fn survival_warning(names: &[String], label: usize) -> Option<String> {
-    const EVENTS: [&str; 9] =
-        ["event", "death", "dead", "died", "deceased", "censor", "censored", "status", "fustat"];
-    const TIMES: [&str; 8] = ["futime", "survival", "survtime", "followup", "time", "duration", "os", "tte"];
-    let is_event = |name: &&String| words(name).last().is_some_and(|last| EVENTS.contains(&last.as_str()));
-    let is_time = |name: &&String| {
-        let joined = words(name).concat();
-        let is_prefixed = ["survival", "followup", "timeto", "daysto", "osmonths"]
-            .iter()
-            .any(|start| joined.starts_with(start));
-        !is_event(name) && (is_prefixed || TIMES.contains(&joined.as_str()))
-    };
-    let label = Some(&names[label]);
-    let (event, time) = match label.filter(is_event) {
-        Some(event) => (event, names.iter().find(is_time)?),
-        None => (names.iter().find(is_event)?, label.filter(is_time)?),
-    };
-    Some(format!(
-        "warning: {time} and {event} look like survival data. The model knows nothing of censoring, and either column gives the \
-         other away. If so, use a label such as the event within one year, for subjects who were followed that long, and --ignore both"
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_event_beside_its_time_is_survival_data() {
-        let warns = |header: &str, label| {
-            survival_warning(&header.split(',').map(String::from).collect::<Vec<_>>(), label).is_some()
-        };
-        assert!(
-            warns("age,futime,death", 2) && warns("time,status,age", 0) && warns("OS_MONTHS,OS_STATUS", 1)
-        );
-        assert!(
-            !warns("age,time,status,price", 3) && !warns("age,death", 1) && !warns("lead_time,status", 1)
-        );
-    }
 
     #[test]
     fn names_are_classified_by_their_words() {

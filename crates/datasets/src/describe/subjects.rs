@@ -17,8 +17,11 @@ pub(super) fn find(
     options: &SchemaOptions,
 ) -> Result<Option<usize>, TableError> {
     let all = sheet.names();
-    let is_input =
-        |at: &usize| roles.label == Some(*at) || roles.categorical.contains(at) || roles.numeric.contains(at);
+    let is_input = |at: &usize| {
+        [roles.label, roles.time].contains(&Some(*at))
+            || roles.categorical.contains(at)
+            || roles.numeric.contains(at)
+    };
     let free = (0..all.len()).filter(|at| !is_input(at));
     let (mut named, mut are_subjects): (Vec<usize>, _) =
         (free.clone().filter(|at| names::is_subject(&all[*at])).collect(), true);

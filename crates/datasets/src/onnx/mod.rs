@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use prost::Message;
 
-use crate::inputs::LIMIT;
+use crate::inputs::limit;
 use crate::reading::Reading;
 use crate::spelling::key;
 use format::{
@@ -171,7 +171,7 @@ impl Writer<'_> {
 
     /// The standardized value and the bins of a numeric column, which are all zero for a missing value.
     fn scaled(&mut self, input: &str, kind: &Kind) -> String {
-        let whole = kind.scale().map(|scale| (scale, LIMIT, 0.0));
+        let whole = kind.scale().map(|scale| (scale, limit(self.reading.is_exact), 0.0));
         let parts: Vec<(Scale, f32, f32)> =
             whole.into_iter().chain(kind.ramps().map(|(bin, offset)| (bin, 1.0, offset))).collect();
         let mut last = input.to_owned();
@@ -253,7 +253,7 @@ impl Writer<'_> {
                 return Some(self.scaled(&numbers, kind));
             }
             Kind::Category(words) => words,
-            Kind::Group | Kind::Ignored => return None,
+            Kind::Group | Kind::Ignored | Kind::Time(_) => return None,
         };
         self.graph.input.push(value(name, STRING, &[None, Some(1)]));
         let position = self.category(name, Spellings::of(words, &mapped, self.reading.dialect));

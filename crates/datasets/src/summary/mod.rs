@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::bins::add_bins;
 use crate::categories::Categories;
 use crate::cell::Cell;
-use crate::describe::rounded;
+use crate::cohort::Stratum;
+use crate::describe::{Described, LeftOut, rounded};
 use crate::error::some;
 use crate::marks::Mark;
 use crate::mismatch::is_multiple;
@@ -38,6 +39,24 @@ pub struct Summary {
     pub quantiles: BTreeMap<String, Vec<f32>>,
     /// The columns. Unlike a session's, one may have a single category or class, or a spread of zero.
     pub schema: Schema,
+    /// The description of the rows, unless the summary has noise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cohort: Vec<Stratum>,
+}
+
+impl Summary {
+    /// The summary of a table. One with `noise` has no description.
+    #[must_use]
+    pub fn new(
+        Described { schema, rows, left_out, quantiles, mut cohort }: Described,
+        noise: bool,
+    ) -> Summary {
+        cohort.retain(|_| !noise);
+        // The few rows without a label would be a small cell.
+        let rows = cohort.iter().map(|stratum| stratum.rows).reduce(u64::saturating_add).unwrap_or(rows);
+        let left_out = left_out.into_iter().map(|LeftOut { name, reason }| (name, reason)).collect();
+        Summary { rows, noise, left_out, quantiles, schema, cohort }
+    }
 }
 
 /// A summary with the name by which messages call its site.
@@ -124,6 +143,23 @@ impl<'a> Merger<'a> {
                 "the label is {name} in {} and {} in {}; summarize with --label, and with --rename if only the names differ",
                 parts[0].site, other.holds.name, other.site
             ));
+        }
+        if self.sites.iter().any(|(_, summary)| summary.schema.time_column().is_some()) {
+            let outcome = |summary: &Summary| {
+                (
+                    summary.schema.time_column().map(|(time, _)| key(&time.name)),
+                    summary.schema.label.holds.clone(),
+                )
+            };
+            return match self.sites.iter().find(|(_, summary)| outcome(summary) != outcome(&self.sites[0].1))
+            {
+                None => Ok(parts[0].holds.clone()),
+                Some((site, _)) => Err(format!(
+                    "{} and {site} differ in their time or event. Summarize with the same --time and --event {name}=VALUE at every site, and \
+                     with --rename or --map where a site has another name or code",
+                    parts[0].site
+                )),
+            };
         }
         let classes =
             all(&parts, |label| if let Target::Classes(names) = &label.holds { Some(names) } else { None });
@@ -212,6 +248,11 @@ impl<'a> Merger<'a> {
         }
         for Part { site, holds: reason, .. } in left_out {
             self.lines.push(format!("{name} is not described in {site}: {reason}"));
+        }
+        if let Some(scales) =
+            all(&parts, |kind| if let Kind::Time(scale) = kind { Some(*scale) } else { None })
+        {
+            return Ok(Some(Kind::Time(self.scale(name, &scales, false)?)));
         }
         let is_date = parts[0].holds.is_date();
         let words = all(&parts, |kind| if let Kind::Category(words) = kind { Some(words) } else { None });

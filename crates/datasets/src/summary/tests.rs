@@ -8,7 +8,14 @@ fn site(name: &str, rows: u64, columns: &[(&str, Kind)]) -> Site {
     let schema = Schema { label, gaps: Gaps::Filled, columns: columns.collect(), balanced: false };
     (
         name.into(),
-        Summary { rows, noise: false, left_out: BTreeMap::new(), quantiles: BTreeMap::new(), schema },
+        Summary {
+            rows,
+            noise: false,
+            left_out: BTreeMap::new(),
+            quantiles: BTreeMap::new(),
+            schema,
+            cohort: Vec::new(),
+        },
     )
 }
 

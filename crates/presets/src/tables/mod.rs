@@ -2,6 +2,7 @@
 //! engine.
 
 mod defaults;
+mod exact;
 mod pooled;
 
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
 
 pub use defaults::{Privacy, TableRequest, update_clip};
+pub use exact::exact_preset;
 
 /// Default number of hidden units.
 const HIDDEN: u32 = 32;
@@ -227,6 +229,7 @@ pub fn lines(schema: &Schema) -> Vec<String> {
             Kind::Category(words) => words.join(", "),
             Kind::Group => "group: its rows are validated together; not an input".into(),
             Kind::Ignored => "not an input".into(),
+            Kind::Time(scale) => format!("follow-up time, centre {}, scale {}", scale.middle, scale.spread),
         };
         line(&column.name, holds)
     });

@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use super::quality::{Classes, Quality};
 
 /// The size of a plot in pixels.
-const SIZE: (u32, u32) = (560, 420);
+pub(super) const SIZE: (u32, u32) = (560, 420);
 
 /// The results of an evaluation.
 pub struct Judged<'a> {
@@ -39,7 +39,7 @@ pub fn page(judged: &Judged<'_>, more: &[String]) -> String {
             let curves: Vec<(String, Vec<(f64, f64)>)> = names.iter().zip(0..).filter_map(curve).collect();
             add_confusion_matrix(&mut page, metrics);
             page.heading("ROC curves");
-            add_plot(&mut page, "Each class against all others", |root| draw_curves(root, &curves));
+            add_plot(&mut page, "Each class against all others", SIZE, |root| draw_curves(root, &curves));
         }
         (Target::Value(scale), _) => {
             let point = |(label, predicted): (&u32, &f32)| {
@@ -47,7 +47,7 @@ pub fn page(judged: &Judged<'_>, more: &[String]) -> String {
             };
             let points: Vec<(f64, f64)> = labels.iter().zip(*predictions).map(point).collect();
             page.heading("Predicted and actual values");
-            add_plot(&mut page, "One point for each row", |root| draw_points(root, &points));
+            add_plot(&mut page, "One point for each row", SIZE, |root| draw_points(root, &points));
         }
         _ => {}
     }
@@ -66,14 +66,19 @@ fn add_confusion_matrix(page: &mut Page, metrics: &Classes) {
         .table(head, rows);
 }
 
-type Root<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
-type PlotResult = Result<(), Box<dyn std::error::Error>>;
+pub(super) type Root<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
+pub(super) type PlotResult = Result<(), Box<dyn std::error::Error>>;
 
-fn add_plot(page: &mut Page, caption: &str, draw: impl Fn(&Root<'_>) -> PlotResult) {
+pub(super) fn add_plot(
+    page: &mut Page,
+    caption: &str,
+    size: (u32, u32),
+    draw: impl Fn(&Root<'_>) -> PlotResult,
+) {
     let mut svg = String::new();
     let plotted = {
-        let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
-        draw(&root).and_then(|()| Ok(root.present()?))
+        let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
+        root.fill(&WHITE).map_err(Box::from).and_then(|()| draw(&root)).and_then(|()| Ok(root.present()?))
     };
     // Drawing into memory fails only if there is nothing to draw.
     match plotted {
@@ -106,7 +111,6 @@ fn roc_curve(class: u32, classes: usize, predictions: &[f32], labels: &[u32]) ->
 }
 
 fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> PlotResult {
-    root.fill(&WHITE)?;
     let mut builder = ChartBuilder::on(root);
     let mut chart = builder
         .margin(12)
@@ -127,7 +131,13 @@ fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> PlotRes
             .label(name)
             .legend(legend);
     }
-    let position = SeriesLabelPosition::LowerRight;
+    draw_legend(&mut chart, SeriesLabelPosition::LowerRight)
+}
+
+pub(super) fn draw_legend<'a, 'b: 'a>(
+    chart: &mut ChartContext<'a, SVGBackend<'b>, impl CoordTranslate>,
+    position: SeriesLabelPosition,
+) -> PlotResult {
     chart
         .configure_series_labels()
         .position(position)
@@ -138,7 +148,6 @@ fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> PlotRes
 }
 
 fn draw_points(root: &Root<'_>, points: &[(f64, f64)]) -> PlotResult {
-    root.fill(&WHITE)?;
     let all = || points.iter().flat_map(|point| [point.0, point.1]);
     let (least, most) = (all().fold(f64::INFINITY, f64::min), all().fold(f64::NEG_INFINITY, f64::max));
     let margin = ((most - least) / 20.0).max(f64::MIN_POSITIVE);

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use driftless_compute::{Data, DataError, Table};
 use driftless_datasets::{Cell, Encoded, Profile, Reading, Repeats, Sheet, TableError, TextEncoding};
 use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
+use driftless_regression::{Design, Site};
 use serde::{Deserialize, Serialize};
 
 use crate::privacy::{Budget, DEFAULT_DELTA, Ledger, Unit};
@@ -103,21 +104,62 @@ pub struct TableReader {
     /// The delta of the budget, at a site with record-level privacy.
     pub record_delta: Option<f64>,
     pub accepts_values: bool,
+    /// The model of an exact fit.
+    pub design: Option<Design>,
 }
 
 impl TableReader {
+    /// A reader without a privacy budget.
+    pub fn of_files(
+        schema: Schema,
+        reading: Reading,
+        seed: [u8; 32],
+        settings: &TableSettings,
+    ) -> TableReader {
+        TableReader {
+            schema,
+            reading,
+            seed,
+            record_delta: None,
+            accepts_values: settings.accepts_values,
+            design: None,
+        }
+    }
+
+    /// The reader of an exact fit, if there is a `design`. Filled values would make its intervals too narrow, so their rows are dropped.
+    #[must_use]
+    pub fn for_exact_fit(mut self, design: Option<Design>) -> TableReader {
+        if design.is_some() && self.schema.gaps == Gaps::Filled {
+            self.schema.gaps = Gaps::Dropped;
+        }
+        self.reading.is_exact = design.is_some();
+        TableReader { design, ..self }
+    }
+
+    /// This site's part in an exact fit. It fails if the site may send no sums.
+    pub(crate) fn site(&self, files: &[PathBuf]) -> Result<Site, TableError> {
+        let design = self
+            .design
+            .clone()
+            .ok_or_else(|| TableError::Mismatch("the session's model does not fit its schema".into()))?;
+        // The site tells which columns have missing values, so it gets those rows too.
+        let table = driftless_datasets::read(
+            files,
+            &Schema { gaps: Gaps::Filled, ..self.schema.clone() },
+            &self.reading,
+        )?;
+        Site::new(design, table).map_err(TableError::Mismatch)
+    }
+
     /// The reader of any files with the session's columns, if it has a schema.
     pub fn new(manifest: &Manifest, settings: &TableSettings) -> Option<TableReader> {
         let schema = manifest.data.schema()?;
         let schema = Schema { gaps: settings.missing.unwrap_or(schema.gaps), ..schema.clone() };
         let reading = Reading { dialect: Reading::of(manifest, None).dialect, ..settings.reading() };
-        Some(TableReader {
-            schema,
-            reading,
-            seed: manifest.seed,
-            record_delta: None,
-            accepts_values: settings.accepts_values,
-        })
+        Some(
+            TableReader::of_files(schema, reading, manifest.seed, settings)
+                .for_exact_fit(Design::of(manifest)),
+        )
     }
 
     /// The reader of the session's shared table.
@@ -181,6 +223,9 @@ impl TableReader {
         let profile = self.profile(files, true)?;
         let mut lines = [profile.notes(), profile.unused(), profile.warnings()].concat();
         lines.extend(self.check_records(&profile, files)?);
+        if self.design.is_some() {
+            lines.extend(self.site(files)?.note());
+        }
         if let memory @ LARGE.. = self.memory(profile.rows) {
             lines.push(format!("note: this site's table takes another {} MB of memory", memory / 1_000_000));
         }

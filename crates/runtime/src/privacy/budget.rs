@@ -107,6 +107,9 @@ impl Budget {
 
     /// Checks the parameters, and that the session can honor them.
     pub fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
+        if manifest.method.is_exact() {
+            return Err(PrivacyError::Exact);
+        }
         if manifest.statistics > 0 {
             return Err(PrivacyError::Statistics);
         }

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use driftless_datasets::MIN_RECORDS;
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
 use super::Requirements;
@@ -68,6 +69,19 @@ impl Disclosure {
         }
     }
 
+    /// What it is in a session with this manifest.
+    pub fn what(self, manifest: &Manifest) -> &'static str {
+        match self {
+            Updates if manifest.method.is_exact() => {
+                "sums over all rows: the likelihood with its derivatives, events by time, and which values are frequent or missing"
+            }
+            Metrics if manifest.method.is_exact() => {
+                "the expected and observed means of up to five groups of rows, in the last update"
+            }
+            _ => self.description()[1],
+        }
+    }
+
     pub fn name(self) -> &'static str {
         self.description()[0]
     }
@@ -114,6 +128,8 @@ pub struct Disclosed {
     pub least_records: u64,
     pub is_masked: bool,
     pub has_noise: bool,
+    #[serde(skip)]
+    pub what: &'static str,
 }
 
 impl Disclosed {
@@ -149,6 +165,7 @@ impl Disclosed {
                     .unwrap_or(0)
                     .max(least_records),
                 least_records,
+                what: kind.what(manifest),
                 is_masked: is_in_update && charter.is_masked(),
                 has_noise: has_budget
                     && (kind == Updates || (kind == Summaries && manifest.data.schema().is_some())),
@@ -159,7 +176,7 @@ impl Disclosed {
 
     /// A line for people.
     pub fn text(&self) -> String {
-        let [name, what, ..] = self.kind.description();
+        let (name, what) = (self.kind.name(), self.what);
         let rows = if self.least_rows > 1 {
             format!(", from at least {} rows", self.least_rows)
         } else {

@@ -100,6 +100,11 @@ pub enum PrivacyError {
          them local with local_buffers=True"
     )]
     Statistics,
+    /// Exact sums have no noise.
+    #[error(
+        "--privacy-budget does not work in an exact fit. Ask the session's creator for one with a budget, which gives no intervals"
+    )]
+    Exact,
     /// Nothing is left of the budget.
     #[error(
         "this folder's summaries of the table (`driftless summarize`) have used up a budget of {0}; give a larger one"

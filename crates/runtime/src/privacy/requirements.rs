@@ -113,7 +113,8 @@ impl Requirements {
             return unmet("--withhold gradients", reason.into());
         }
         match self.rows_per_update {
-            Some(least) if rows < least => unmet(
+            // The sums of an exact fit cover all rows.
+            Some(least) if rows < least && !charter.manifest.method.is_exact() => unmet(
                 "--require-rows",
                 format!("an update may be computed from {rows} rows, fewer than {least}"),
             ),

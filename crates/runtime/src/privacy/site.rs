@@ -139,7 +139,7 @@ impl Site {
     }
 
     /// Whether the terms say that this may leave.
-    pub(super) fn discloses(&self, kind: Disclosure) -> bool {
+    pub(crate) fn discloses(&self, kind: Disclosure) -> bool {
         self.disclosed(kind).is_some()
     }
 

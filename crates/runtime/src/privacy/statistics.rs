@@ -97,6 +97,7 @@ fn add_noise_from(
                 names.len() > 1
             }
             Kind::Binned(_) => return Err("the edges of bins cannot be given noise".into()),
+            Kind::Time(_) => return Err("a Cox model cannot have a privacy budget".into()),
             Kind::Group | Kind::Ignored => true,
         };
         if !is_kept {

@@ -225,7 +225,7 @@ impl SessionFolder {
     }
 
     /// The data folder that it lies in. A copy may lie elsewhere.
-    pub(crate) fn data_folder(&self) -> Option<Folder> {
+    pub fn data_folder(&self) -> Option<Folder> {
         let path = self.path.parent().filter(|sessions| sessions.ends_with("sessions"))?.parent()?;
         Some(Folder { path: path.into() })
     }
@@ -337,7 +337,7 @@ impl SessionFolder {
     }
 
     /// Whether this peer follows a private session without data of its own, which an empty list records.
-    pub(crate) fn has_no_data(&self) -> bool {
+    pub fn has_no_data(&self) -> bool {
         self.private_data().is_ok_and(|paths| paths.is_empty())
     }
 

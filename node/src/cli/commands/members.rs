@@ -201,8 +201,12 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         .collect();
 
     let known: &[&str] = if federated { &site_statistics::HEAD } else { &["joined at", "counted"] };
-    let head: Vec<&str> =
-        ["member"].iter().chain(known).chain(&["held out", "", "tokens", "name"]).copied().collect();
+    let head: Vec<&str> = ["member"]
+        .iter()
+        .chain(known)
+        .chain(&["held out", "", charter.manifest.unit(), "name"])
+        .copied()
+        .collect();
     let cells = || rows.iter().map(Row::cells).chain(former.iter().map(|one| one.cells(head.len())));
     output.text(&table(1, &head, cells()));
     rows.iter().for_each(|row| output.object(row));
@@ -239,9 +243,10 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         let cells = cells().map(|cells| cells.into_iter().map(Cell::new));
         let name = &charter.manifest.name;
         let about = format!(
-            "Height {}, {} tokens. {}",
+            "Height {}, {} {}. {}",
             state.control.height,
             state.control.counted_tokens,
+            charter.manifest.unit(),
             sum.unwrap_or_default()
         );
         let page = Page::new(format!("{name}: members"))

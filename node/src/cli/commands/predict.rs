@@ -10,10 +10,11 @@ use driftless_protocol::agreed::manifest::Target;
 use serde_json::{Map, Value, json};
 
 use super::EarlierFlags;
-use super::eval::{ROWS, load_built_in, predictor, reader_of};
+use super::eval::load_built_in;
 use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
+use crate::inference::table::{ROWS, TrainedTable};
 use crate::states::earlier::result_at;
 use crate::terminal::files;
 use crate::terminal::output::Output;
@@ -23,7 +24,7 @@ use driftless_runtime::engine::predictor::Predictor;
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Example: driftless predict ward new.csv --out predictions.csv")]
 pub(crate) struct Options {
-    /// The session's name or a prefix of its id, or the path of a data folder or session folder.
+    /// The session's name or a prefix of its id, or the path of a data folder, a session folder or a table's export.
     pub session: String,
     /// A table with the session's columns. The label column is optional.
     pub file: PathBuf,
@@ -49,16 +50,18 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 }
 
 fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline =
-        result_at(load_built_in(dir, Some(&options.session), output)?, options.earlier.choice(), output)?;
-    let predictor = predictor(&offline, options.threads, output)?;
-    let reader = reader_of(
-        &offline,
-        std::slice::from_ref(&options.file),
-        &options.table_files.settings(),
-        false,
-        output,
-    )?;
+    let model = match (TrainedTable::exported(Some(&options.session))?, options.earlier.choice()) {
+        (Some(_), Some(_)) => return Err(CommandError::Usage("an export has only one state".into())),
+        (Some(model), None) => model,
+        (None, choice) => TrainedTable::of(&result_at(
+            load_built_in(dir, Some(&options.session), output)?,
+            choice,
+            output,
+        )?)?,
+    };
+    let predictor = model.predictor(options.threads, output)?;
+    let reader =
+        model.reader(std::slice::from_ref(&options.file), &options.table_files.settings(), false, output)?;
     let (schema, sheet) = (&reader.schema, Sheet::open(&options.file, &reader.reading)?);
     let encoder = Encoder::new(&sheet, schema)?;
     let name = &schema.label.name;
@@ -67,7 +70,7 @@ fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandE
     if let Target::Classes(classes) = &schema.label.holds {
         names.extend(classes.iter().map(|class| format!("probability of {class}")));
     }
-    let inputs = files::session_inputs(&offline.folder).and([&options.file]);
+    let inputs = model.inputs().and([&options.file]);
     let writer = Writer::new(options.out.as_deref(), &inputs, output, names)?;
     let mut group = Group { predictor, writer, rows: Vec::new(), features: Vec::new() };
     sheet.rows(&mut |line, cells| {

@@ -132,10 +132,11 @@ fn training_lines(object: &Object, summary: Option<&Summary>) -> Vec<String> {
         .map(|seconds| format!(", {} left", duration(Duration::from_secs(seconds))));
     // There is no loss before the first step that has a token to learn.
     let loss = if number("loss") > 0.0 { format!("loss {:.3}, ", number("loss")) } else { String::new() };
+    let unit = summary.map_or("tokens", Summary::unit);
     let mut lines = vec![
-        format!("  tokens   {}{goal}{}", text_of(object, "tokens"), left.unwrap_or_default()),
+        format!("  {unit:8} {}{goal}{}", text_of(object, "tokens"), left.unwrap_or_default()),
         format!(
-            "  training step {}, {loss}{:.1} steps/s, {:.0} tokens/s",
+            "  training step {}, {loss}{:.1} steps/s, {:.0} {unit}/s",
             text_of(object, "step"),
             number("steps_per_second"),
             number("tokens_per_second")

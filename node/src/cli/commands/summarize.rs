@@ -3,18 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_datasets::{Described, LeftOut, SchemaOptions, Summary, describe, merge};
-use driftless_output::{Inputs, OutputFile};
+use driftless_datasets::{Cohort, Described, SchemaOptions, Summary, describe, merge};
+use driftless_output::{Inputs, OutputFile, Page, without_formula};
 use driftless_protocol::agreed::manifest::{Gaps, Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::flags::TableFileFlags;
-use crate::creation::source::schema::{self, ROWS_PER_SITE};
+use crate::cli::flags::{SurvivalFlags, TableFileFlags};
+use crate::creation::source::schema::{self, ROWS_PER_SITE, SITES};
 use crate::creation::tables;
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_runtime::engine::study_page::add_cohort;
 use driftless_runtime::privacy::stated::{SOME_BUDGET, Stated};
 use driftless_runtime::privacy::summaries::{self, Written};
 use driftless_runtime::privacy::{Budget, SiteRules, Terms, Unit};
@@ -24,6 +25,7 @@ const EXACT: &str = "\
 # A summary of one site's table, for `driftless schema`. It has the number of rows and the columns' names and types.
 # A numeric column has a centre (middle), a scale (spread), and quantiles that are each a mean of ten values.
 # These leave out outliers, and the exceptions in a column that is nearly constant.
+# The cohort has counts, means and standard deviations for each outcome.
 # No category, class or statistic is shown that fewer than ten rows or groups have. It has no noise.
 ";
 const WITH_NOISE: &str = "\
@@ -71,6 +73,8 @@ pub(crate) struct SummarizeOptions {
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
     #[command(flatten)]
+    survival: SurvivalFlags,
+    #[command(flatten)]
     files: TableFileFlags,
     /// Add noise, for a session with this record-level budget. Each summary takes 3% to 30% of it, and all of them at most half. They are
     /// charged to every session on a similar table in this data folder.
@@ -94,6 +98,12 @@ pub(crate) struct MergeOptions {
     /// The file to write.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// Also write the description of the cohort, for all sites and for each, as an HTML page.
+    #[arg(long, value_name = "FILE")]
+    page: Option<PathBuf>,
+    /// Also write that description as a CSV file.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
     /// Merge the columns even if a site seems to have another unit.
     #[arg(long)]
     accept_values: bool,
@@ -171,7 +181,7 @@ fn summary_of(
         ..SchemaOptions::default()
     };
     let reading = settings.reading();
-    let (mut described, mut advice) = describe(&data, &wanted, &reading)?;
+    let (mut described, mut advice) = describe(&data, &options.survival.apply(wanted)?, &reading)?;
     let noise = budget.is_some();
     if let Some(budget) = budget {
         described.quantiles.clear();
@@ -181,9 +191,7 @@ fn summary_of(
         schema.columns.retain(|column| column.holds != Kind::Ignored || !is_left_out(&column.name));
     }
     let lines = [schema::lines(&described), advice].concat();
-    let Described { schema, rows, left_out, quantiles } = described;
-    let left_out = left_out.into_iter().map(|LeftOut { name, reason }| (name, reason)).collect();
-    Ok((Summary { rows, noise, left_out, quantiles, schema }, lines))
+    Ok((Summary::new(described, noise), lines))
 }
 
 pub(crate) fn merge_summaries(
@@ -191,9 +199,8 @@ pub(crate) fn merge_summaries(
     dir: Option<PathBuf>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let MergeOptions { summaries, out, accept_values } = options;
-    let read = |path: &PathBuf| Ok((path.display().to_string(), schema::read_toml(path)?));
-    let sites: Vec<(String, Summary)> = summaries.iter().map(read).collect::<Result<_, CommandError>>()?;
+    let MergeOptions { summaries, out, accept_values, .. } = options;
+    let sites = read_summaries(summaries)?;
     let (schema, differences) = merge(&sites, *accept_values).map_err(CommandError::Failed)?;
     let has_noise = sites.iter().any(|(_, summary)| summary.noise);
     let stated = dir.and_then(|dir| Stated::read(&Folder::open(dir).ok()?).ok()?.flags);
@@ -201,7 +208,14 @@ pub(crate) fn merge_summaries(
         if has_noise { format!(" {}", stated.as_deref().unwrap_or(SOME_BUDGET)) } else { String::new() };
     let rows =
         sites.iter().map(|(_, summary)| summary.rows).fold(0, u64::saturating_add) / sites.len() as u64;
-    files::write(out, toml_of(&format!("{ROWS_PER_SITE} {rows}\n"), &schema)?, &Inputs::new(summaries))?;
+    files::write(
+        out,
+        toml_of(&format!("{ROWS_PER_SITE} {rows}\n{SITES} {}\n", sites.len()), &schema)?,
+        &Inputs::new(summaries),
+    )?;
+    if options.page.is_some() || options.csv.is_some() {
+        write_cohort(&Cohort::new(&schema, &sites).map_err(CommandError::Failed)?, options)?;
+    }
     let object = json!({ "event": "merged", "out": out.to_string_lossy(), "schema": schema, "differences": differences });
     output.result(&object, || {
         let mut lines = tables::lines(&schema);
@@ -212,6 +226,31 @@ pub(crate) fn merge_summaries(
         lines.join("\n")
     });
     Ok(())
+}
+
+/// The summaries in these files, each with its file's name.
+pub(crate) fn read_summaries(paths: &[PathBuf]) -> Result<Vec<(String, Summary)>, CommandError> {
+    paths.iter().map(|path| Ok((path.display().to_string(), schema::read_toml(path)?))).collect()
+}
+
+fn write_cohort(cohort: &Cohort, options: &MergeOptions) -> Result<(), CommandError> {
+    let inputs = Inputs::new(&options.summaries).and([&options.out]);
+    if let Some(path) = &options.page {
+        let mut page = Page::new("Description of the cohort");
+        [true, false].into_iter().for_each(|is_of_all| add_cohort(&mut page, cohort, is_of_all));
+        files::write(path, page.render(), &inputs)?;
+    }
+    let Some(path) = &options.csv else { return Ok(()) };
+    let mut csv = csv::Writer::from_writer(Vec::new());
+    for record in std::iter::once(Cohort::FIELDS.map(String::from)).chain(cohort.records()) {
+        csv.write_record(record.map(|cell| without_formula(&cell).into_owned()))
+            .map_err(|error| files::failed(path)(error.into()))?;
+    }
+    files::write(
+        path,
+        csv.into_inner().map_err(|error| files::failed(path)(error.into_error()))?,
+        &inputs.and(&options.page),
+    )
 }
 
 fn toml_of(head: &str, value: &impl Serialize) -> Result<String, CommandError> {

@@ -53,7 +53,8 @@ fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schem
     let columns = SchemaOptions {
         gaps: Gaps::Filled,
         accepts_values: true,
-        group: Some(SchemaOptions::NO_GROUP.into()),
+        time: Some(SchemaOptions::NONE.into()),
+        group: Some(SchemaOptions::NONE.into()),
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
         ..SchemaOptions::default()

@@ -1,6 +1,7 @@
 //! What a session starts from. Each source has the options that only it can use, and builds the manifest from them.
 
 mod adapter;
+mod exact;
 pub(crate) mod manifest_file;
 pub(crate) mod model;
 mod new_tokens;

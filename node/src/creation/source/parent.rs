@@ -51,6 +51,11 @@ pub(crate) fn find(from: &Path, dir: &Path) -> Result<Option<SessionFolder>, Com
                  export` into the model and call `driftless.create` again"
             )))
         }
+        Ok(parent) if parent.manifest().is_ok_and(|signed| signed.manifest().method.is_exact()) => {
+            Err(CommandError::Failed(format!(
+                "--from {text:?}: an exact fit cannot be continued. Create a new session without --from"
+            )))
+        }
         found => Ok(Some(found?)),
     }
 }

@@ -21,11 +21,12 @@ use driftless_runtime::privacy::{Budget, Unit, statistics};
 pub(crate) struct TableOptions {
     /// A file with the schema. Without one, the schema is inferred with the help of the other fields.
     pub schema: Option<PathBuf>,
-    pub label: Option<String>,
     /// Classes that occur only at other sites.
     pub classes: Vec<String>,
     pub missing: Option<Gaps>,
     pub balance: bool,
+    /// For some columns, the category that the others are compared with.
+    pub references: Vec<(String, String)>,
     pub choices: SchemaOptions,
     /// The creator's own sheet, names and values.
     pub files: TableSettings,
@@ -38,14 +39,24 @@ impl TableOptions {
 
     /// The mean number of rows of the sites whose summaries the schema was merged from, if it was.
     pub(super) fn rows_per_site(&self) -> Option<u64> {
+        self.comment(ROWS_PER_SITE)
+    }
+
+    /// The number of those sites.
+    pub(super) fn sites(&self) -> Option<u16> {
+        self.comment(SITES)?.try_into().ok()
+    }
+
+    fn comment(&self, beginning: &str) -> Option<u64> {
         let text = files::read_text(self.schema.as_ref()?, MAX_BYTES).ok()?;
         text.lines()
-            .find_map(|line| line.strip_prefix(ROWS_PER_SITE)?.trim().parse().ok())
-            .filter(|rows| *rows > 0)
+            .find_map(|line| line.strip_prefix(beginning)?.trim().parse().ok())
+            .filter(|number| *number > 0)
     }
 }
 
-/// Begins a line of a merged schema. It is a comment, because the format of schemas is released and has no such field.
+/// These begin lines of a merged schema. They are comments, because the format of schemas is released and has no such fields.
+pub(crate) const SITES: &str = "# An exact fit waits for this number of sites:";
 pub(crate) const ROWS_PER_SITE: &str =
     "# `driftless new` fits its defaults to this mean number of rows per site:";
 
@@ -75,7 +86,6 @@ pub(super) fn schema(
         });
     }
     let options = SchemaOptions {
-        label: table.label.clone(),
         classes: table.classes.clone(),
         gaps: table.missing.unwrap_or_default(),
         outputs: wanted.outputs(),

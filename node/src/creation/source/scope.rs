@@ -22,6 +22,7 @@ pub(crate) enum Scope {
     TextColumns,
     Validation,
     Schema,
+    NewTable,
     Workbook,
     Encoding,
     Sites,
@@ -86,12 +87,16 @@ impl Scope {
                 makes_schema,
                 "to a table whose columns are still to be described (for one that was not recognized, add --model mlp)",
             ),
+            Scope::NewTable => {
+                (matches!(source, Table(_)), "to a new session on a table, without --manifest")
+            }
             Scope::Workbook => {
                 (makes_schema || reads_own_table(request), "to a table that --data adds to the session")
             }
-            Scope::Encoding => {
-                (is_text || Scope::Workbook.of(request).0, "to the tables and texts of --data")
-            }
+            Scope::Encoding => (
+                is_text && !request.data.is_empty() || Scope::Workbook.of(request).0,
+                "to the tables and texts of --data",
+            ),
             Scope::Sites => (
                 matches!(source, Script(_))
                     || makes_schema && (request.sites.are_private || file_has("data")),

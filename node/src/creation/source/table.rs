@@ -6,6 +6,7 @@ use driftless_compute::Table;
 use driftless_presets::settings::{self, Start};
 use driftless_protocol::agreed::manifest::{Data, Manifest, Rows, Schema, SiteSettings};
 
+use super::exact;
 use super::model::with_step_size;
 use super::schema::{Purpose, TableOptions, schema};
 use crate::creation::config::{SessionConfig, TermsError, list_files};
@@ -18,6 +19,7 @@ use crate::terminal::output::Output;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::masking;
 use driftless_protocol::method::{Combine, MethodName};
+use driftless_regression::Design;
 use driftless_runtime::engine::table::{TableReader, record_delta};
 use driftless_runtime::privacy::{Budget, Unit};
 use driftless_runtime::session::node::SessionFiles;
@@ -40,8 +42,12 @@ impl TableModel {
     ) -> Result<Draft, CommandError> {
         let (private, output) = (request.sites.are_private, creator.output);
         let takes_bins = table_request(request, *budget).takes_bins(&self.wanted);
-        let (mut reader, shares, own_rows) =
-            self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
+        let mut reader =
+            self.reader(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
+        if let Some(design) = self.exact_design(request, &mut reader.schema, output)? {
+            return exact::draft(design, reader, request, creator);
+        }
+        let (shares, own_rows) = self.read(&reader, &request.data, output)?;
         *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
         let class_shares = balance(&mut reader.schema, shares, *budget, output)?;
         let data = files(&mut reader, request, private, creator)?;
@@ -108,7 +114,8 @@ impl TableModel {
         creator: Creator<'_>,
     ) -> Result<(Manifest, Vec<PathBuf>), CommandError> {
         let purpose = Purpose { is_private: private, takes_bins: false };
-        let (mut reader, ..) = self.read(&request.data, purpose, manifest.seed, budget, creator.output)?;
+        let mut reader = self.reader(&request.data, purpose, manifest.seed, budget, creator.output)?;
+        self.read(&reader, &request.data, creator.output)?;
         self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?;
         let files = files(&mut reader, request, private, creator)?;
         let rows = rows(request, private, &files, reader.open(&files)?.samples())?;
@@ -116,19 +123,59 @@ impl TableModel {
         Ok((Manifest { data, strict_reading: true, old_table_reading: false, ..manifest.clone() }, files))
     }
 
-    /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes, and its rows.
-    fn read(
+    /// The model, if the session is an exact fit. A linear model's `schema` is prepared for its coefficients either way.
+    fn exact_design(
+        &self,
+        request: &Request,
+        schema: &mut Schema,
+        output: Output,
+    ) -> Result<Option<Design>, CommandError> {
+        let (has_time, is_linear) = (schema.time_column().is_some(), self.wanted == Wanted::Linear);
+        if !is_linear && (has_time && !self.is_default || !has_time && !self.options.references.is_empty()) {
+            return Err(CommandError::Usage("a follow-up time and --reference need --model linear".into()));
+        }
+        if !is_linear && !has_time {
+            return Ok(None);
+        }
+        exact::prepare(schema, &self.options.references)?;
+        match exact::design(request, &self.options, schema) {
+            Ok(design) => Ok(Some(design)),
+            Err(reason) if has_time => {
+                Err(CommandError::Usage(format!("a Cox model must be fitted exactly, but {reason}")))
+            }
+            Err(reason) => {
+                if request.sites.are_private {
+                    output.note(&format!("note: the model is trained by gradient descent and gets no intervals, because {reason}"));
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    /// Settles the schema.
+    fn reader(
         &self,
         data: &[PathBuf],
         purpose: Purpose,
         seed: [u8; 32],
         budget: &mut Option<Budget>,
         output: Output,
-    ) -> Result<(TableReader, Option<Vec<f32>>, Table), CommandError> {
+    ) -> Result<TableReader, CommandError> {
         let schema = schema(data, &self.options, &self.wanted, purpose, budget.as_mut(), output)?;
         let record_delta = record_delta(budget.filter(|_| purpose.is_private));
-        let (reading, accepts_values) = (self.options.reading(), self.options.files.accepts_values);
-        let reader = TableReader { schema, reading, seed, record_delta, accepts_values };
+        Ok(TableReader {
+            record_delta,
+            ..TableReader::of_files(schema, self.options.reading(), seed, &self.options.files)
+        })
+    }
+
+    /// Tells the user what the `reader` makes of the table. Returns the frequencies of its classes, and its rows.
+    fn read(
+        &self,
+        reader: &TableReader,
+        data: &[PathBuf],
+        output: Output,
+    ) -> Result<(Option<Vec<f32>>, Table), CommandError> {
         let rows = reader.read(data)?;
         let profile = &rows.profile;
         let mut lines = profile.notes();
@@ -144,7 +191,7 @@ impl TableModel {
         let table =
             TableReader { schema: Schema { balanced: false, ..reader.schema.clone() }, ..reader.clone() }
                 .split(rows, data)?;
-        Ok((reader, shares, table))
+        Ok((shares, table))
     }
 }
 
@@ -193,7 +240,7 @@ fn balance(
     Ok(Some(shares))
 }
 
-/// The draft of a session on a table , with this seed.
+/// The draft of a session on a table, with this seed.
 pub(super) fn draft_with(
     config: SessionConfig,
     schema: Schema,

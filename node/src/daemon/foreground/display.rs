@@ -147,6 +147,7 @@ impl Phrases {
         };
         let (core, stop_at, (own_tokens, share)) = (&status.status, hosted.stop_at(), hosted.share_of(own));
         let goal = stop_at.map(|goal| format!(" of {}", count(goal))).unwrap_or_default();
+        let unit = hosted.summary.unit();
         let left = hosted.time_left().map(|left| format!(", {} left", duration(left))).unwrap_or_default();
         let loss = status
             .loss
@@ -166,13 +167,13 @@ impl Phrases {
             name,
             state: state(&status, stop_at).unwrap_or_else(|wait| wait.what.clone()),
             done: stop_at.map(|goal| (core.tokens as f64 / goal as f64).min(1.0)),
-            work: format!("{}{goal} tokens{left}", count(core.tokens)),
+            work: format!("{}{goal} {unit}{left}", count(core.tokens)),
             training: format!(
                 "{loss}{validation}{:.1} steps/s, {members}, {} connected",
                 status.steps_per_second, status.connected
             ),
             own_part: format!(
-                "my share {:.0}% ({} tokens), {} sent, {} received",
+                "my share {:.0}% ({} {unit}), {} sent, {} received",
                 100.0 * share,
                 count(own_tokens),
                 bytes(status.bytes_sent),

@@ -41,6 +41,9 @@ pub(crate) struct Summary {
     pub height: Height,
     pub tokens: u64,
     pub stop_at: Option<u64>,
+    /// What those count, if that is not tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
     pub finished: Option<Finish>,
     /// The latest validation that no rollback has undone.
     pub result: Option<Validation>,
@@ -152,6 +155,7 @@ impl Summary {
             validation_losses: BTreeMap::new(),
             peers: self.peers.clone(),
             named_metrics: self.named_metrics.clone(),
+            unit: self.unit.clone(),
             ..*self
         }
     }
@@ -174,6 +178,7 @@ impl Summary {
         }
         (self.height, self.tokens) = (control.height, control.counted_tokens);
         self.stop_at = charter.stop_at(control);
+        self.unit = charter.manifest.data.schema().map(|_| charter.manifest.unit().into());
         self.finished = match charter.is_complete(control) {
             true => Some(Finish::Complete),
             false => control.has_converged().then_some(Finish::Converged),

@@ -40,13 +40,18 @@ impl Peer {
 }
 
 impl Summary {
+    /// What the session counts.
+    pub(crate) fn unit(&self) -> &str {
+        self.unit.as_deref().unwrap_or("tokens")
+    }
+
     /// The whole summary, and the `commands` that use the model.
     pub(crate) fn lines(&self, commands: &[String]) -> Vec<String> {
         let goal = self
             .stop_at
             .filter(|_| self.finished.is_none())
             .map_or(String::new(), |goal| format!(" of {goal}"));
-        let mut lines = vec![format!("  tokens   {}{goal}", self.tokens)];
+        let mut lines = vec![format!("  {:8} {}{goal}", self.unit(), self.tokens)];
         lines.extend(self.outcome_lines());
         lines.extend((!commands.is_empty()).then(|| "Use the model with:".to_owned()));
         lines.extend(commands.iter().map(|command| format!("  {command}")));
@@ -57,8 +62,8 @@ impl Summary {
     pub(crate) fn outcome_lines(&self) -> Vec<String> {
         let share = match self.own() {
             Some(Peer { weight: Some(weight), .. }) => format!("{:.1}% by rows", 100.0 * weight),
-            Some(Peer { share, tokens, .. }) => format!("{:.1}%, {tokens} tokens", 100.0 * share),
-            None => "0.0%, 0 tokens".into(),
+            Some(Peer { share, tokens, .. }) => format!("{:.1}%, {tokens} {}", 100.0 * share, self.unit()),
+            None => format!("0.0%, 0 {}", self.unit()),
         };
         let result = self.result.map(|result| format!("  model    {}", result.text(self)));
         let shares = (self.contributors > 0).then(|| format!("  shares   {}", self.shares()));

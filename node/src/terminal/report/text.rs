@@ -59,7 +59,7 @@ impl Report {
             Report::Block { height, digest, counted, tokens, last, .. } => {
                 let end = if *last { " (final block)" } else { "" };
                 let digest = digest.short();
-                format!("block {height}: {counted} counted, {tokens} tokens so far, state {digest}{end}")
+                format!("block {height}: {counted} counted, progress {tokens}, state {digest}{end}")
             }
             Report::Evaluated { height, loss, accuracy } => {
                 let accuracy_text = accuracy.map(|share| format!(", accuracy {:.1}%", 100.0 * share));

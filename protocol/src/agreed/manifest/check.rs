@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{Data, DataFile, Manifest, ManifestError, Optimizer, Pacing, Parent, Rows, Training, origin};
+use super::{
+    Data, DataFile, Manifest, ManifestError, Optimizer, Pacing, Parent, Rows, SiteSettings, Training, Weight,
+    origin,
+};
 use crate::agreed::committee::Committee;
 use crate::agreed::limits;
 use crate::agreed::state::page_count;
 use crate::basics::time::Span;
-use crate::method::{Combine, StreamingDiLoCo};
+use crate::method::{Combine, Newton, StreamingDiLoCo};
 use crate::model::Model;
 
 /// The largest count anywhere: TOML has signed integers, and sums of a few must not overflow.
@@ -105,6 +108,7 @@ impl Manifest {
         }
         self.check_masks()?;
         self.check_summed_gradients()?;
+        self.check_exact()?;
         let snapshots = (1..=1 << 20).contains(&self.snapshot_every);
         need(snapshots, "snapshot_every", self.snapshot_every, "1 to 1048576")?;
         let factor = self.clip.map_or(1.0, |clip| clip.factor);
@@ -154,7 +158,7 @@ impl Manifest {
             self.method.allows_masks(),
             "method.codec",
             "masked",
-            "another codec, because secure aggregation works only with the methods fedavg and fedadam",
+            "another codec, because secure aggregation works only with the methods fedavg, fedadam and newton",
         )?;
         need(
             self.data.is_private(),
@@ -176,7 +180,7 @@ impl Manifest {
     }
 
     fn check_summed_gradients(&self) -> Result<(), ManifestError> {
-        if !self.method.sums_gradients() {
+        if !self.method.sums_gradients() || self.method.is_exact() {
             return Ok(());
         }
         let other = "something else";
@@ -186,6 +190,31 @@ impl Manifest {
         need(self.pacing == Pacing::Uniform, "pacing", other, "uniform with fedadam")?;
         let can_aggregate = self.combine.encoding().is_none() && self.combine.follows().is_none();
         need(can_aggregate, "combine", self.combine, "the mean or a robust rule with fedadam")
+    }
+
+    fn check_exact(&self) -> Result<(), ManifestError> {
+        let (shape, other) = (self.model.regression(), "something else");
+        need(
+            shape.is_some() == self.method.is_exact(),
+            "model",
+            other,
+            "a regression with newton, and only with that",
+        )?;
+        let Some(shape) = shape else {
+            let has_time = self.data.schema().is_some_and(|schema| schema.time_column().is_some());
+            return need(!has_time, "method", other, "newton, because the table has a follow-up time");
+        };
+        let sites = SiteSettings { weight: Weight::Equal, start_with: shape.sites };
+        let fits = self.data.schema().is_some() && self.data.site_settings() == Some(&sites);
+        need(fits, "data", other, "a private table with equal weights, which starts with the model's sites")?;
+        need(
+            self.stop_at == Some(Newton::ROUNDS.into()),
+            "stop_at",
+            other,
+            "25 with newton, which counts rounds",
+        )?;
+        let is_plain = self.pacing == Pacing::Uniform && self.combine == Combine::Mean && self.clip.is_none();
+        need(is_plain, "pacing, combine or clip", other, "the default with newton")
     }
 
     /// The model must match the table's schema.

@@ -95,6 +95,15 @@ impl Manifest {
         self.min_members.max(self.data.start_with())
     }
 
+    /// What the session counts as tokens, in the plural.
+    pub fn unit(&self) -> &'static str {
+        match self.data.schema() {
+            Some(_) if self.method.is_exact() => "rounds",
+            Some(_) => "rows",
+            None => "tokens",
+        }
+    }
+
     /// The most sites in a masked sum.
     pub fn max_masked_sites(&self) -> usize {
         if self.whole_rosters { masking::MOST } else { masking::MOST_WITH_SHARES }
@@ -193,7 +202,7 @@ impl Manifest {
             spot_checks: screened,
             declarations: strict,
             normalized_cells: table,
-            validation: table,
+            validation: table && !self.method.is_exact(),
             early_stopping: table && self.stop_at.is_none(),
             record_privacy: table && self.data.is_private(),
             token_datasets: strict && self.model.is_of_texts(),

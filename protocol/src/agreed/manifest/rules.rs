@@ -46,6 +46,7 @@ impl Manifest {
             ),
             (self.has_extensions(), "7 with extensions"),
             (matches!(self.model, Model::Ensemble(_)), "7 with an ensemble"),
+            (self.method.is_exact(), "7 with newton"),
             (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
             (
                 matches!(&self.method, Method::TernLoCo(method) if method.overrun > 8),

@@ -51,6 +51,8 @@ pub enum Kind {
     Ignored,
     /// Numbers or dates: one input as for those, and one for each bin (rules 7).
     Binned(Bins),
+    /// No input. The time until the event, which is the label's second class, or until censoring.
+    Time(Scale),
 }
 
 /// The piecewise-linear encoding of a numeric column.
@@ -192,6 +194,13 @@ impl Schema {
         self.columns.iter().find(|column| column.holds == Kind::Group)
     }
 
+    /// The column of follow-up times, with their scale.
+    pub fn time_column(&self) -> Option<(&Column, Scale)> {
+        self.columns.iter().find_map(|column| {
+            if let Kind::Time(scale) = column.holds { Some((column, scale)) } else { None }
+        })
+    }
+
     /// The number of model inputs per row.
     pub fn inputs(&self) -> usize {
         self.columns.iter().map(|column| column.holds.inputs()).sum()
@@ -221,7 +230,7 @@ impl Schema {
         check_names("data.table.schema.label.name", std::iter::once(&self.label.name))?;
         for column in &self.columns {
             match &column.holds {
-                Kind::Number(scale) | Kind::Date(scale) => scale.check()?,
+                Kind::Number(scale) | Kind::Date(scale) | Kind::Time(scale) => scale.check()?,
                 Kind::Category(words) => {
                     let field = "data.table.schema.columns.category";
                     need(
@@ -238,6 +247,14 @@ impl Schema {
         }
         let groups = self.columns.iter().filter(|column| column.holds == Kind::Group).count();
         need(groups <= 1, "the number of group columns in data.table.schema", groups, "at most 1")?;
+        let times = self.columns.iter().filter(|column| matches!(column.holds, Kind::Time(_))).count();
+        let fits = times <= usize::from(self.outputs() == 2);
+        need(
+            fits,
+            "the number of time columns in data.table.schema",
+            times,
+            "at most 1, with a label of two classes",
+        )?;
         match &self.label.holds {
             Target::Classes(names) => check_words("data.table.schema.label.classes", names),
             Target::Value(scale) => scale.check(),
@@ -252,7 +269,7 @@ impl Kind {
             Kind::Number(_) | Kind::Date(_) => 1,
             Kind::Category(words) => words.len(),
             Kind::Binned(bins) => bins.edges.len(),
-            Kind::Group | Kind::Ignored => 0,
+            Kind::Group | Kind::Ignored | Kind::Time(_) => 0,
         }
     }
 
@@ -261,7 +278,7 @@ impl Kind {
         match self {
             Kind::Number(scale) | Kind::Date(scale) => Some(*scale),
             Kind::Binned(bins) => Some(Scale { middle: bins.middle, spread: bins.spread }),
-            Kind::Category(_) | Kind::Group | Kind::Ignored => None,
+            Kind::Category(_) | Kind::Group | Kind::Ignored | Kind::Time(_) => None,
         }
     }
 

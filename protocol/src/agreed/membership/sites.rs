@@ -25,6 +25,11 @@ impl ControlPage {
         }
     }
 
+    /// The sites that have been counted, in ascending order, if the session pools its epochs or is an exact fit.
+    pub fn site_keys(&self) -> impl Iterator<Item = PeerKey> {
+        self.sites.iter().map(|site| site.key)
+    }
+
     /// After a rollback to `tokens`, the sites that came later take part from there on.
     pub(super) fn rewind_sites(&mut self, tokens: u64) {
         self.sites.iter_mut().for_each(|site| site.since = site.since.min(tokens));

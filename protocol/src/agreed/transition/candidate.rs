@@ -3,6 +3,7 @@
 
 mod adam;
 mod averaging;
+mod newton;
 mod sizes;
 
 pub(crate) use sizes::UpdateSizes;
@@ -286,6 +287,7 @@ impl CandidateJob {
             }
             Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),
             Method::FedAdam(method) => self.adam_step(method, aggregation, &contributions, arrays),
+            Method::Newton(_) => self.newton_step(aggregation, &contributions, arrays),
             method if charter.is_masked() => masked_mean(aggregation, &contributions, &charter)
                 .map(|mean| method.step(arrays, Some(&mean))),
             method => {
@@ -406,12 +408,21 @@ fn masked_mean(
     contributions: &[Contribution],
     charter: &Charter,
 ) -> Result<Vec<f32>, (usize, MethodError)> {
+    masked_sum(aggregation, contributions, charter, contributions.iter().map(|one| one.tokens).sum())
+}
+
+/// The sum of masked contributions, divided by `weight`.
+fn masked_sum(
+    aggregation: &Aggregation,
+    contributions: &[Contribution],
+    charter: &Charter,
+    weight: u64,
+) -> Result<Vec<f32>, (usize, MethodError)> {
     let format = charter.manifest.fixed_point();
     for (index, contribution) in contributions.iter().enumerate() {
         Codec::Masked.check(&contribution.bytes, format.words()).map_err(|error| (index, error.into()))?;
     }
     let blobs = contributions.iter().map(|contribution| &contribution.bytes[..]);
-    let weight = contributions.iter().map(|contribution| contribution.tokens).sum();
     Ok(format.mean(blobs, &aggregation.masks, weight))
 }
 

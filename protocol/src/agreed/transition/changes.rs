@@ -86,6 +86,11 @@ pub fn check_change(
     need(control.changes().len() < MAX_CHANGES, "the limit on changes has been reached")?;
     redundancy(charter, control, change).map_or(Ok(()), Err)?;
     match change {
+        Change::End(_) | Change::LearningRate(_) | Change::Rollback(_) | Change::MinSites(_)
+            if charter.manifest.method.is_exact() =>
+        {
+            Err("an exact fit has fixed sites and rounds; create a new session")
+        }
         Change::LearningRate(rate) => {
             need(takes_inner_steps(&charter.manifest), "this method has no inner learning rate")?;
             let is_possible = (1..=MOST_TIMES * Change::WHOLE_RATE).contains(&rate);

@@ -296,7 +296,13 @@ fn book(
     let sites = if charter.counts_rounds() { parts.len() as u64 } else { 1 };
     for (part, counted) in parts.iter().zip(counted) {
         let index = control.index_of(&part.member).expect("checked against the parent's members");
-        control.book(index, &counted.work.samples, part.tokens / sites, counted.work.speed);
+        let mut tokens = part.tokens / sites;
+        if charter.manifest.method.is_exact() {
+            // It counts rounds.
+            tokens = u64::from(part.member == parts[0].member);
+            control.add_site(part.member, 0);
+        }
+        control.book(index, &counted.work.samples, tokens, counted.work.speed);
         // Everybody may have joined such a session with the same invitation, so revoking that must not lock them out.
         let shares_invitations = charter.features.revocations && !charter.is_closed();
         if shares_invitations

@@ -40,6 +40,13 @@ pub(crate) fn check_join(
     if control.members.len() >= most {
         return Err("the session is full");
     }
+    // The difference between the sums of two sets of sites would be one site's own.
+    if let Some(shape) = charter.manifest.model.regression()
+        && (control.members.len() >= shape.sites.into()
+            || !control.sites.is_empty() && control.sites.iter().all(|site| site.key != join.by))
+    {
+        return Err("the exact fit has all its sites");
+    }
     if !is_recent(at, join.content.height, JOIN_AGE) {
         return Err("the request is too old");
     }

@@ -302,7 +302,12 @@ impl Node {
             let mut session = make_session.make(&inner.signer, &options, rows.is_some());
             session.declare_rows(u32::try_from(rows.unwrap_or(0)).unwrap_or(u32::MAX));
             session.set_release_rule(site.release_rule());
-            session.require_samples(site.least_drawn()[0]);
+            // One step of an exact fit covers all rows.
+            session.require_samples(if charter.manifest.method.is_exact() {
+                0
+            } else {
+                site.least_drawn()[0]
+            });
             session.validate_regularly();
             session.declare_noise(site.noise());
             if site.shares_metrics() {

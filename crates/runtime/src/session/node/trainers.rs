@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex};
 
 use driftless_compute::Data;
 use driftless_external_trainer::{Batches, Description, ScriptEngine, ScriptPort};
-use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::Engine;
 use driftless_protocol::session::event::Input;
+use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::mpsc::Sender;
 
 use super::prepared::{Prepared, entropy};
@@ -16,6 +16,8 @@ use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
 use crate::engine::budget::Budget;
 use crate::engine::detached::open_copies;
 use crate::engine::device::Compute;
+use crate::engine::exact::ExactEngine;
+use crate::engine::table::TableReader;
 use crate::engine::thread::{ComputeWorker, Steps};
 use crate::engine::validator::{SAMPLE, Validator};
 use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in, tensor_table};
@@ -38,11 +40,12 @@ pub(super) type StartTrainer = Box<dyn FnOnce(&Prepared, Sender<Input>) -> Resul
 impl Node {
     /// Starts a session of this folder with the built-in engine. If its model is external, it waits for a script instead.
     pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        let (compute, contributes) = (options.compute.clone(), options.contribute);
+        let (compute, contributes, key) = (options.compute.clone(), options.contribute, self.key());
         let start = move |prepared: &Prepared, answers| match prepared.charter.manifest.model.is_external() {
             true if contributes => script(prepared, &compute, answers),
             true => Ok(Trainer::default()),
             false if !contributes && prepared.folder.has_no_data() => Ok(Trainer::default()),
+            false if prepared.charter.manifest.method.is_exact() => exact(prepared, key, answers),
             false => built_in(prepared, &compute, contributes, answers),
         };
         self.run(session, options, Box::new(start)).await
@@ -134,6 +137,21 @@ fn built_in(
     let rows = engine.held_rows();
     prepared.site.set_training_rows(rows);
     Ok(Trainer { validator, ..started(prepared, engine, Steps::Here, rows, answers)? })
+}
+
+fn exact(prepared: &Prepared, key: PeerKey, answers: Sender<Input>) -> Result<Trainer, NodeError> {
+    let (charter, privacy) = (&prepared.charter, &prepared.site);
+    let reader = TableReader::of(&charter.manifest, &prepared.folder)?.ok_or(NodeError::PrivateData)?;
+    let mut site = reader.site(&folder::data_paths(charter, &prepared.store.reader())?)?;
+    let rows = site.rows().count() as u64;
+    privacy.set_size(DatasetSize {
+        training_rows: rows,
+        training_records: site.records(),
+        validation_records: 0,
+    });
+    (site.least_rows, site.shares_calibration) =
+        (privacy.least_rows(), privacy.discloses(Disclosure::Metrics));
+    Ok(started(prepared, ExactEngine { site, key, length: charter.lengths[0] }, Steps::Here, rows, answers)?)
 }
 
 fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {

@@ -7,30 +7,33 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use driftless_output::{Cell, Page};
+use driftless_output::Page;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Schema;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::creation::tables;
+use crate::cli::terms::{self, TermsFlags};
+use crate::daemon::addresses::{control_address, listen_addresses};
+use crate::daemon::settings::Settings;
 use crate::error::{CommandError, no_privacy};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use coverage::Coverage;
-use driftless_output::table;
 use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::engine::tensor_table;
 use driftless_runtime::offline;
 use driftless_runtime::offline::verify::charter_of;
-use driftless_runtime::privacy::log::{Announced, Declared, SentMetrics};
+use driftless_runtime::privacy::log::{Declared, SentMetrics};
 use driftless_runtime::privacy::{Disclosure, Ledger};
 use driftless_runtime::store::validation::scores;
 use driftless_runtime::store::{Folder, SessionFolder};
-use record::{Record, Sent, Update};
+use record::{Record, Sent};
 
-/// List everything that this site sent in a session, who could receive it, and the privacy budget spent.
+/// Show on one page what this site sent in a session, who could receive it, on which terms, and the privacy budget spent.
+///
+/// With --json, every update and message is listed.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless audit ward\n  driftless audit ward --page ward-audit.html")]
 pub(crate) struct Options {
@@ -40,32 +43,6 @@ pub(crate) struct Options {
     /// Also write the report to this file as an HTML page.
     #[arg(long, value_name = "FILE")]
     pub page: Option<PathBuf>,
-}
-
-const HEAD: [&str; 11] =
-    ["height", "update", "steps", "tokens", "rows", "steps/s", "bytes", "seconds", "to", "counted", "logged"];
-
-fn cells(update: &Update, record: &Record) -> [String; 11] {
-    let announced = update.announced.as_ref();
-    let stated = |cell: fn(&Announced) -> String| announced.map_or_else(String::new, cell);
-    [
-        update.height.to_string(),
-        update.ordinal.to_string(),
-        update.steps.map_or_else(|| stated(|sent| sent.steps.to_string()), |steps| steps.to_string()),
-        stated(|sent| sent.tokens.to_string()),
-        stated(|sent| if sent.samples > 0 { sent.samples.to_string() } else { String::new() }),
-        stated(|sent| format!("{:.1}", f64::from(sent.speed) / 1000.0)),
-        update.bytes.to_string(),
-        update.seconds.map_or_else(String::new, |at| format!("{at:.0}")),
-        update.to.len().to_string(),
-        match update.block {
-            Some(_) => "yes",
-            None if record.last_unknown.is_some_and(|last| update.height < last) => "unknown",
-            None => "no",
-        }
-        .into(),
-        update.time.map_or_else(String::new, date),
-    ]
 }
 
 fn date(seconds: u64) -> String {
@@ -91,9 +68,22 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         false if charter.manifest.model.is_external() => "is not sent; every peer has its own copy",
         false => "is public: every peer that joins receives it",
     };
-    let title = format!("Updates that {} sent to session {name}. Its training data {whose}.", key.short());
+    let title = format!("Site {} in session {name}. Its training data {whose}.", key.short());
     let all: u64 = record.updates.iter().map(|update| update.bytes).sum();
-    let mut lines = details(&record, &charter, schema, ledger.as_ref());
+    let terms = terms::text(
+        &folder,
+        &folder.manifest()?,
+        &TermsFlags::default(),
+        ledger.as_ref().map(Ledger::budget),
+    )?;
+    let mut lines = vec![
+        summary(&record, all, &charter, ledger.as_ref()),
+        title,
+        String::new(),
+        terms,
+        ports(&home)?,
+        String::new(),
+    ];
     let coverage =
         Coverage::of(&home, &folder, &charter.manifest, is_creator, ledger.as_ref()).map_err(no_privacy)?;
     let buffers = shared_buffers(&folder, &charter)?;
@@ -108,16 +98,14 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     lines.extend(
         disclosures
             .iter()
-            .map(|(kind, count)| format!("  {} ({count}): {}", kind.name(), kind.description()[1])),
+            .map(|(kind, count)| format!("  {} ({count}): {}", kind.name(), kind.what(&charter.manifest))),
     );
+    lines.extend(details(&record, &charter, schema, ledger.as_ref()));
     lines.extend(
         (!buffers.is_empty()).then(|| format!("The session averages these buffers: {}.", buffers.join(", "))),
     );
     lines.extend(coverage.lines());
-    lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
-    output.text(&title);
-    output.text(&table(0, HEAD, record.updates.iter().map(|update| cells(update, &record))));
     record.updates.iter().for_each(|update| output.object(update));
     let ledger = ledger.as_ref();
     let (sampling_rate, steps) = ledger.and_then(Ledger::sampling).unzip();
@@ -135,11 +123,28 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
-        lines.insert(0, title);
-        files::write(path, page(name, &lines, &record), &files::session_inputs(&folder))?;
+        let html = Page::new(format!("{name}: audit"))
+            .paragraph(&lines[0])
+            .preformatted(lines[1..].join("\n"))
+            .render();
+        files::write(path, html, &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }
     Ok(())
+}
+
+/// Where the node of this data folder accepts connections.
+fn ports(home: &Folder) -> Result<String, CommandError> {
+    let settings = Settings::default().or_those_of(home.path())?;
+    let has_proxy = settings.proxy.is_some_and(|setting| setting.to_string() != "none");
+    let listening = match control_address(home, &listen_addresses(&settings.listen)?)? {
+        _ if has_proxy && settings.listen.is_empty() => {
+            "none, since all connections go out through a proxy".into()
+        }
+        Some(address) => format!("TCP and UDP {address}, and one of the next UDP ports for each session"),
+        None => "any free ones, as --listen has asked".into(),
+    };
+    Ok(format!("Ports: {listening}. All connections are encrypted, and authenticated by the peers' keys."))
 }
 
 /// The names of a script's buffers that the session averages.
@@ -165,20 +170,20 @@ fn details(
         lines.extend((!items.is_empty()).then(|| title.to_owned()));
         lines.extend(items);
     };
+    let noise = if has_noise { "with noisy statistics" } else { "to which it added no noise" };
     section(
-        &format!(
-            "The schema that this site put into the manifest, {}:",
-            if has_noise { "with noisy statistics" } else { "to which it added no noise" }
-        ),
-        schema.map(tables::lines).unwrap_or_default(),
+        &format!("The schema that this site put into the manifest, {noise}:"),
+        Vec::from_iter(schema.map(|schema| {
+            format!("  {} columns, and the label {}", schema.columns.len(), schema.label.name)
+        })),
     );
     section(
-        "Validation metrics sent to the other members:",
-        record.metrics.iter().map(metrics_line).collect(),
+        "The latest validation metrics sent to the other members:",
+        Vec::from_iter(record.metrics.last().map(metrics_line)),
     );
     section(
-        "Declarations sent to the other members:",
-        record.declarations.iter().map(declaration_line).collect(),
+        "The latest declaration sent to the other members:",
+        Vec::from_iter(record.declarations.last().map(declaration_line)),
     );
     section(
         "Display names sent to the other members:",
@@ -223,8 +228,10 @@ fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>
     let counted = record.updates.iter().filter(|update| update.block.is_some()).count();
     let to = if charter.features.is_public() { "any peer" } else { "members and invited peers" };
     let noise = ledger.map_or("differential privacy was not used".into(), ToString::to_string);
-    let mut text =
-        format!("{count} updates ({}, {counted} counted) could be downloaded by {to}; {noise}.", bytes(all));
+    let mut text = format!(
+        "This site sent {count} updates ({}, {counted} counted), which could be downloaded by {to}; {noise}.",
+        bytes(all)
+    );
     if let Some(ledger) = ledger.filter(|ledger| ledger.sampling().is_none()) {
         text.push_str(&format!(" For one record, that is an epsilon of {:.2}.", ledger.record_epsilon()));
     }
@@ -237,18 +244,4 @@ fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>
         text.push_str(" The updates were masked for secure aggregation.");
     }
     text
-}
-
-fn page(name: &str, lines: &[String], record: &Record) -> String {
-    let head = HEAD.into_iter().chain(["certified block"]).map(Cell::new);
-    let block = |update: &Update| update.block.map_or_else(String::new, |block| block.to_string());
-    let rows = record
-        .updates
-        .iter()
-        .map(|update| cells(update, record).into_iter().chain([block(update)]).map(Cell::new));
-    let mut page = Page::new(format!("{name}: updates sent"));
-    for line in lines {
-        page.paragraph(line);
-    }
-    page.table(head, rows).render()
 }

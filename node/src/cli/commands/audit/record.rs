@@ -71,8 +71,6 @@ pub(super) struct Record {
     /// Peers that were invited and never became members.
     pub followers: BTreeSet<PeerKey>,
     pub gaps: Vec<Gap>,
-    /// The last height whose block this folder does not have.
-    pub last_unknown: Option<Height>,
 }
 
 impl Record {
@@ -137,7 +135,6 @@ impl Record {
             }
             next = height + 1;
         })?;
-        self.last_unknown = unknown.last().map(|(_, last)| *last);
         for (first, last) in unknown {
             self.gap(
                 "blocks",

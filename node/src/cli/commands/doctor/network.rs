@@ -9,6 +9,7 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
+use crate::daemon::addresses::control_address;
 use crate::daemon::saved;
 use crate::daemon::settings::Settings;
 use crate::error::CommandError;
@@ -139,11 +140,7 @@ fn nat(observed: &Multiaddr) -> Finding {
 }
 
 fn ports(folder: &Folder, listen: &Listen) -> Result<Finding, CommandError> {
-    let address = match listen {
-        Listen::Kept(ip) => folder.port()?.map(|port| SocketAddr::new(*ip, port)),
-        Listen::At { data, .. } => data.port().checked_sub(1).map(|port| SocketAddr::new(data.ip(), port)),
-    };
-    let Some(address) = address else {
+    let Some(address) = control_address(folder, listen)? else {
         return Ok(match UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) {
             Ok(_) => (Verdict::Ok, "the node will choose free ones".into()),
             Err(error) => (Verdict::Failed, format!("cannot open a socket: {error}")),

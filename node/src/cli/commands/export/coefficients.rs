@@ -4,7 +4,8 @@ use driftless_datasets::{LIMIT, Layer};
 use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Schema, Target};
 use serde::Serialize;
 
-use super::model_card::{plain, significant};
+use super::model_card::plain;
+use driftless_output::significant;
 
 /// A card lists at most this many terms. `model.json` has all.
 const MAX_SHOWN: usize = 500;
@@ -162,7 +163,7 @@ pub(super) fn section(schema: &Schema, equations: &[Equation<'_>]) -> String {
     };
     format!(
         "\n## Coefficients\n{tables}\nCoefficients are in the columns' own units, and dates count in days since 1970. They hold for \
-         values within {LIMIT} scales of the column's centre.\n\n**Driftless offers no statistical inference:** there are no standard \
+         values within {LIMIT} scales of the column's centre.\n\n**This is no exact fit:** there are no standard \
          errors, confidence intervals or p-values for these coefficients. They come from gradient descent, so weight decay, early \
          stopping, clipping and noise can move them away from the maximum-likelihood estimates.\n"
     )

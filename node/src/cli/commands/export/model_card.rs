@@ -22,8 +22,9 @@ use driftless_runtime::session::left_out::LeftOut;
 /// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";
 
-/// The title, the table of facts and any section on differential privacy. `facts` are the table's rows about the model.
-pub(super) fn opening(offline: &Offline, facts: &str) -> Result<String, CommandError> {
+/// The title, the table of facts and any section on differential privacy. `facts` are the table's rows about the model. An exact
+/// fit knows its `rows`.
+pub(super) fn opening(offline: &Offline, facts: &str, rows: Option<u64>) -> Result<String, CommandError> {
     let (manifest, control) = (&offline.charter.manifest, &offline.state.control);
     // The chain of a large session is long, and has nothing more to say about a shared dataset.
     let sites = if manifest.data.is_private() { Sites::read(offline)? } else { Sites::present(control) };
@@ -38,7 +39,8 @@ pub(super) fn opening(offline: &Offline, facts: &str) -> Result<String, CommandE
             (format!("by {peers} on a shared {data}"), format!("| Training {unit} | {samples_per_epoch} |\n"))
         }
         Held::ByEach { .. } => {
-            let rows = sites.rows().unwrap_or_else(|| "not disclosed".into());
+            let rows =
+                rows.map(|rows| rows.to_string()).or(sites.rows()).unwrap_or_else(|| "not disclosed".into());
             let masked = if offline.charter.is_masked() { "yes" } else { "no" };
             let sizes = format!(
                 "| Sites | {} |\n| Training {unit} of all sites | {rows} |\n| Secure aggregation | {masked} |\n",
@@ -99,8 +101,7 @@ pub(super) fn write(
 ) -> Result<(), CommandError> {
     let path = options.out.join(CARD);
     let credits = if options.credits { credits(offline) } else { String::new() };
-    std::fs::write(staging.join(CARD), card(offline, merged_into)? + &credits)
-        .map_err(files::failed(&path))
+    std::fs::write(staging.join(CARD), card(offline, merged_into)? + &credits).map_err(files::failed(&path))
 }
 
 fn card(offline: &Offline, merged_into: Option<&str>) -> Result<String, CommandError> {
@@ -143,7 +144,7 @@ fn card(offline: &Offline, merged_into: Option<&str>) -> Result<String, CommandE
         training.batch,
         manifest.model.context(),
     );
-    let opening = opening(offline, &facts)?;
+    let opening = opening(offline, &facts, None)?;
     let base = crate::creation::original::name(manifest)
         .map_or(String::new(), |name| format!("base_model: {name}\n"));
     Ok(format!("---\nlibrary_name: transformers\npipeline_tag: text-generation\n{base}---\n{opening}"))
@@ -169,15 +170,6 @@ fn learning_rates(offline: &Offline) -> String {
         _ => None,
     });
     std::iter::once(first.to_string()).chain(later).collect()
-}
-
-/// A number with this many significant digits, or with all digits of its integer part.
-pub(super) fn significant(value: f64, digits: usize) -> String {
-    match value.abs().log10().floor() {
-        _ if value == 0.0 => "0".into(),
-        exponent @ -4.0..=6.0 => format!("{value:.*}", (digits as f64 - 1.0 - exponent).max(0.0) as usize),
-        _ => format!("{value:.*e}", digits - 1),
-    }
 }
 
 /// Escapes text for Markdown.

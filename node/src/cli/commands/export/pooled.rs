@@ -4,8 +4,9 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::manifest::Target;
 use serde::Serialize;
 
-use super::model_card::{plain, significant};
+use super::model_card::plain;
 use super::sites::leads_to;
+use driftless_output::significant;
 use driftless_runtime::offline::Offline;
 use driftless_runtime::privacy::log::{Logbook, Logged};
 use driftless_runtime::store::validation::{Metrics, latest_pooled, reports_at};

@@ -1,18 +1,20 @@
 //! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
 use driftless_compute::Data;
-use driftless_datasets::{LIMIT, Layer, MIN_RECORDS, Reading, onnx, output_name};
+use driftless_datasets::{Dialect, LIMIT, Layer, MIN_RECORDS, onnx, output_name};
 use driftless_protocol::agreed::manifest::Schema;
 use serde_json::{Value, json};
 
 use super::model_card::{self, CARD};
 use super::pooled::Pooled;
 use super::{Options, coefficients};
-use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
+use crate::cli::commands::eval::held_out;
 use crate::creation::tables;
 use crate::error::{CommandError, no_privacy};
+use crate::inference::table::{OVERSAMPLED, TERMS, TrainedTable, WEIGHTS};
 use crate::terminal::files;
 use crate::terminal::output::Output;
+use driftless_regression::Fit;
 use driftless_runtime::engine::quality::Quality;
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::engine::table::{TableReader, TableSettings};
@@ -22,17 +24,17 @@ use driftless_runtime::privacy::small_counts::{SmallCounts, rounded};
 use driftless_runtime::privacy::{Disclosure, Ledger, Requirements, SiteRules};
 
 const MODEL: &str = "model.onnx";
-const WEIGHTS: &str = "model.safetensors";
-const TERMS: &str = "model.json";
 
 /// Writes the folder.
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
-    let mut predictor = predictor(offline, None, output)?;
+    let model = TrainedTable::of(offline)?;
+    let (mut predictor, fit) = (model.predictor(None, output)?, model.fit.as_ref());
     let (out, schema, layers) = (&options.out, predictor.schema().clone(), predictor.layers());
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
     // The training data may not be available on this machine.
-    let reader = TableReader::of(&offline.charter.manifest, &offline.folder).ok().flatten();
+    let reader =
+        TableReader::of(&offline.charter.manifest, &offline.folder).ok().flatten().filter(|_| fit.is_none());
     let rows = offline.texts().ok().zip(reader).and_then(|(files, reader)| {
         let Data::Rows(table) = reader.open(&files).ok()? else { return None };
         let is_shown = !offline.charter.manifest.data.is_private() || table.validation_records(table.validation_rows() as usize) >= MIN_RECORDS;
@@ -64,28 +66,32 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     };
     let about =
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
-    let dialect = Reading::of(&offline.charter.manifest, None).dialect;
-    let reading = Reading { dialect, ..TableSettings::read(&offline.folder)?.reading() };
+    let reading = model.reading(&TableSettings::read(&offline.folder)?);
     put(MODEL, &onnx(&schema, &reading, &layers, class_shares.as_deref(), &about))?;
-    put(WEIGHTS, &weights(offline)?)?;
+    let weights = driftless_presets::export::weights(&shape_of(&model.model), &model.parameters);
+    put(WEIGHTS, &weights.map_err(|error| CommandError::Failed(error.to_string()))?)?;
     let (pooled, equations) = (Pooled::read(offline), coefficients::equations(&schema, &layers));
     let terms = json!({
         "session": session, "height": height, "digest": digest,
-        "model": offline.charter.manifest.model, "schema": schema, "held_out": quality, "class_shares": class_shares,
-        "pooled": pooled, "coefficients": equations,
+        "model": model.model, "schema": model.schema, "held_out": quality, "class_shares": class_shares,
+        "pooled": pooled, "coefficients": equations, "fit": fit, "exact": reading.is_exact,
+        "old_table_reading": reading.dialect == Dialect::Rules5,
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
-    let facts = format!(
-        "| Model | {} |\n| Parameters | {} |\n",
-        model_type(&schema, &layers),
-        offline.charter.manifest.model.parameters()
-    );
+    let facts = match fit {
+        Some(fit) => format!("| Model | {} |\n", model_card::plain(&fit.title(&model.schema))),
+        None => format!(
+            "| Model | {} |\n| Parameters | {} |\n",
+            model_type(&schema, &layers),
+            model.model.parameters()
+        ),
+    };
     let sections = [
-        Some(model_card::opening(offline, &facts)?),
-        Some(columns(&schema)),
+        Some(model_card::opening(offline, &facts, fit.map(|fit| fit.rows))?),
+        Some(columns(&model.schema, fit.is_some())),
         pooled.map(|pooled| pooled.section(height, &schema.label.name, &schema.label.holds)),
         lines.map(|lines| own_metrics(offline, &lines)),
-        equations.map(|equations| coefficients::section(&schema, &equations)),
+        fit.map(estimates).or(equations.map(|equations| coefficients::section(&schema, &equations))),
         Some(usage(offline, &schema)),
         options.credits.then(|| model_card::credits(offline)),
     ];
@@ -131,9 +137,17 @@ fn reduced_metrics(quality: &Quality) -> Option<[(&'static str, Option<f64>); 3]
     ])
 }
 
-fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
-    driftless_presets::export::weights(&shape_of(&offline.charter.manifest.model), &offline.parameters()?)
-        .map_err(|error| CommandError::Failed(error.to_string()))
+/// The card's section for an exact fit.
+fn estimates(fit: &Fit) -> String {
+    let table = fit.table();
+    // Only the terms have the user's text.
+    let line = |row: &Vec<String>| format!("| {} | {} |\n", model_card::plain(&row[0]), row[1..].join(" | "));
+    let (rule, rows) = ("|---".repeat(table[0].len()), String::from_iter(table[1..].iter().map(line)));
+    let notes = model_card::plain(&fit.notes().join(" "));
+    format!(
+        "\n## Coefficients\n\n{}{rule}|\n{rows}\n{notes} Coefficients are in the columns' own units, and dates count in days since 1970.\n",
+        line(&table[0])
+    )
 }
 
 fn model_type(schema: &Schema, layers: &[Layer]) -> String {
@@ -154,9 +168,10 @@ fn model_type(schema: &Schema, layers: &[Layer]) -> String {
 }
 
 /// The manifest does not say where a schema's numbers are from, so they are never called means.
-fn columns(schema: &Schema) -> String {
+fn columns(schema: &Schema, is_exact: bool) -> String {
+    let limit = if is_exact { String::new() } else { format!(", and limited to ±{LIMIT}") };
     format!(
-        "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale, and limited to ±{LIMIT}. These \
+        "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale{limit}. These \
          constants do not describe the cohort: they may be rounded, from one site, set by hand, or quantiles with noise.\n",
         tables::lines(schema).join("\n")
     )

@@ -27,7 +27,7 @@ pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, outp
     details.extend(needs_all.then(|| format!("note: {}", dependence(manifest, voters, true))));
     outlook::keep_details(&own, &details, output);
 
-    let unit = if manifest.model.is_external() { "samples" } else { "tokens" };
+    let unit = if manifest.model.is_external() { "samples" } else { manifest.unit() };
     let end = match manifest.stop_at {
         Some(tokens) if manifest.features().pooled_epochs.is_some() => {
             format!("ends after {} {unit}, or more or fewer once the sites' rows are known", count(tokens))

@@ -97,7 +97,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     options.privacy.check_stated(folder, &manifest, &request.data)?;
     if manifest.data.is_private() {
         let inherited = parent.filter(|_| request.data.is_empty()).map(TableSettings::read).transpose()?;
-        inherited.unwrap_or(options.table.options().files).write(&own)?;
+        inherited.unwrap_or(options.table.options()?.files).write(&own)?;
     }
     create_folder(folder, &created.manifest, &created.files)?;
     adopt_texts(folder, &created, scratch.path())?;

@@ -319,7 +319,7 @@ impl Options {
         };
         let parent =
             if let Source::Parent(parent) = &request.source { Some(parent.folder.clone()) } else { None };
-        request.privacy = self.privacy.budget(parent, (&request.data, &self.table.options().files));
+        request.privacy = self.privacy.budget(parent, (&request.data, &self.table.options()?.files));
         if let Some(method) = method {
             request.overrides = method.overrides(request.overrides)?;
         }
@@ -399,7 +399,7 @@ impl Options {
     pub(super) fn source(&self, dir: &Path) -> Result<Source, CommandError> {
         let (model, text) = (self.model.as_deref(), self.text());
         if let Some(path) = &self.manifest {
-            return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options())?));
+            return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options()?)?));
         }
         if let Some(tensors) = self.tensors.clone() {
             let Options { outer_learning_rate, outer_momentum, .. } = *self;
@@ -444,7 +444,7 @@ impl Options {
             && tables::are_described(&driftless_compute::with_labels(&self.data), model)
         {
             let wanted = Wanted::named(model.unwrap_or("mlp")).transpose().map_err(TermsError::from)?;
-            let (wanted, options) = (wanted.unwrap_or(Wanted::Linear), self.table.options());
+            let (wanted, options) = (wanted.unwrap_or(Wanted::Linear), self.table.options()?);
             return Ok(Source::Table(TableModel { wanted, is_default: model.is_none(), options }));
         }
         Ok(Source::Untrained(Untrained::named(model.unwrap_or(Model::NAMES[0]), text)?))

@@ -6,9 +6,10 @@ use clap::Args;
 use driftless_datasets::{SchemaOptions, TextEncoding, name_key};
 use driftless_protocol::agreed::manifest::{Data, Kind, Schema, Target, Weight};
 
-use crate::cli::flags::GapsName;
+use crate::cli::flags::{GapsName, SurvivalFlags};
 use crate::creation::source::schema::{TableOptions, read_toml};
 use crate::creation::source::{Scope, Source};
+use crate::error::CommandError;
 use driftless_runtime::engine::table::TableSettings;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -26,7 +27,7 @@ pub(crate) struct TableFlags {
     #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
     pub classes: Vec<String>,
     /// A TOML file that describes the columns, as `driftless schema` writes it [default: inferred from the data].
-    #[arg(help_heading = "Tables", long, value_name = "FILE", conflicts_with = "label")]
+    #[arg(help_heading = "Tables", long, value_name = "FILE", conflicts_with_all = ["label", "time"])]
     pub schema: Option<PathBuf>,
     /// What to do with rows that have missing values [default: refuse; fill if the table marks them with ?].
     #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
@@ -49,8 +50,13 @@ pub(crate) struct TableFlags {
     /// column such as patient_id, if its values repeat].
     #[arg(help_heading = "Tables", long, value_name = "NAME", conflicts_with = "schema")]
     pub group: Option<String>,
+    #[command(flatten)]
+    pub survival: SurvivalFlags,
+    /// With --model linear or --time, the category or class that the others of its column are compared with. This may be repeated [default: the first].
+    #[arg(help_heading = "Tables", long, value_name = "COLUMN=VALUE", value_parser = reference)]
+    pub reference: Vec<(String, String)>,
     /// Learn to tell this class of the label from all others.
-    #[arg(help_heading = "Tables", long, value_name = "CLASS", conflicts_with_all = ["schema", "classes"])]
+    #[arg(help_heading = "Tables", long, value_name = "CLASS", conflicts_with_all = ["schema", "classes", "event"])]
     pub one_vs_rest: Option<String>,
     /// The sheet to read from each workbook [default: the first visible one that holds a table].
     #[arg(help_heading = "Tables", long, value_name = "NAME")]
@@ -83,7 +89,7 @@ impl TableFlags {
         let TableFlags {
             private: _,
             label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, map,
-            encoding, accept_values, equal, start_with,
+            encoding, accept_values, equal, start_with, survival, reference,
         } = self;
         vec![
             ("--label", label.is_some(), Scope::Schema),
@@ -95,6 +101,9 @@ impl TableFlags {
             ("--categorical", !categorical.is_empty(), Scope::Schema),
             ("--numeric", !numeric.is_empty(), Scope::Schema),
             ("--group", group.is_some(), Scope::Schema),
+            ("--time", survival.time.is_some(), Scope::Schema),
+            ("--event", survival.event.is_some(), Scope::Schema),
+            ("--reference", !reference.is_empty(), Scope::NewTable),
             ("--one-vs-rest", one_vs_rest.is_some(), Scope::Schema),
             ("--sheet", sheet.is_some(), Scope::Workbook),
             ("--rename", !rename.is_empty(), Scope::Workbook),
@@ -106,7 +115,7 @@ impl TableFlags {
         ]
     }
 
-    pub(super) fn options(&self) -> TableOptions {
+    pub(super) fn options(&self) -> Result<TableOptions, CommandError> {
         let TableFlags {
             label,
             classes,
@@ -123,17 +132,18 @@ impl TableFlags {
             map,
             ..
         } = self.clone();
-        let choices = SchemaOptions {
+        let choices = self.survival.apply(SchemaOptions {
+            label,
             ignored: ignore,
             categorical,
             numeric,
             group,
             one_vs_rest,
             ..SchemaOptions::default()
-        };
-        TableOptions {
+        })?;
+        Ok(TableOptions {
             schema,
-            label,
+            references: self.reference.clone(),
             classes,
             missing: gaps.map(Into::into),
             balance,
@@ -146,7 +156,7 @@ impl TableFlags {
                 encoding: self.encoding,
                 accepts_values: self.accept_values,
             },
-        }
+        })
     }
 
     /// Whether the given value of `flag` is the one that `source` has. `None` if the source has no such setting.
@@ -180,7 +190,7 @@ impl TableFlags {
             "--ignore" => all_are(&self.ignore, |kind| *kind == Kind::Ignored),
             "--categorical" => all_are(&self.categorical, |kind| matches!(kind, Kind::Category(_))),
             "--numeric" => all_are(&self.numeric, |kind| matches!(kind, Kind::Number(_) | Kind::Binned(_))),
-            "--group" if self.group.as_deref() == Some(SchemaOptions::NO_GROUP) => {
+            "--group" if self.group.as_deref() == Some(SchemaOptions::NONE) => {
                 schema.group_column().is_none()
             }
             "--group" => all_are(self.group.as_slice(), |kind| *kind == Kind::Group),
@@ -190,6 +200,12 @@ impl TableFlags {
             _ => return None,
         })
     }
+}
+
+fn reference(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=')
+        .map(|(column, value)| (column.into(), value.into()))
+        .ok_or("expected COLUMN=VALUE, such as smoker=never")
 }
 
 /// A schema leaves out most of the columns that it ignores.

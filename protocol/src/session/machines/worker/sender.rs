@@ -78,7 +78,8 @@ impl Sender {
             }
         };
         // Running statistics may leap.
-        let is_checked = is_trained && charter.features.recovery && !method.sends_gradients();
+        let is_checked =
+            is_trained && charter.features.recovery && !method.sends_gradients() && !method.is_exact();
         Sender { rule, check: is_checked.then(SelfCheck::default), buffers }
     }
 

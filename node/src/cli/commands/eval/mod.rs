@@ -1,11 +1,11 @@
 //! `driftless eval`: computes validation metrics of a session's latest model.
 
+mod table;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::{Corpus, Data, evaluate};
-use driftless_datasets::{Reading, Sheet};
-use driftless_protocol::agreed::manifest::Gaps;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
@@ -15,23 +15,23 @@ use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::inference::evaluator;
 use crate::inference::require_validation_set;
+use crate::inference::table::{ROWS, TrainedTable};
 use crate::states::earlier::state_at;
-use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_datasets::preparation::{Dataset, Prepared};
 use driftless_datasets::preparation::{Reads, load_tokenizer};
 use driftless_runtime::engine::data::data_in;
 use driftless_runtime::engine::predictor::Predictor;
 use driftless_runtime::engine::quality::Quality;
-use driftless_runtime::engine::quality_page::{Judged, page};
-use driftless_runtime::engine::table::{TableReader, TableSettings};
 use driftless_runtime::engine::uncertainty::Uncertainty;
 use driftless_runtime::engine::validator::{Measured, train_alone};
 use driftless_runtime::offline::{self, Offline};
 use driftless_runtime::session::node::NodeError;
 
 /// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
-/// own rows alone.
+/// own rows alone. For an exact fit, show its estimates.
+///
+/// With --data, SESSION may also be the folder of a table's export.
 #[derive(Debug, Clone, Default, Args)]
 #[command(
     after_help = "Examples:\n  driftless eval\n  driftless eval D/peer-0 --json\n  driftless eval ward --data others.csv"
@@ -44,9 +44,12 @@ pub(crate) struct Options {
     /// language model, the loss of the base model is reported too, which shows forgetting.
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// Also write an HTML report with plots to this file (tabular models only).
-    #[arg(long, requires = "data", value_name = "FILE")]
+    /// Also write an HTML report with plots to this file (for an exact fit, or for a table with --data).
+    #[arg(long, value_name = "FILE")]
     pub page: Option<PathBuf>,
+    /// The sites' files from `summarize`, from which the page of an exact fit describes the cohort.
+    #[arg(long, num_args = 1.., value_name = "FILE", requires = "page", conflicts_with = "data")]
+    pub summaries: Vec<PathBuf>,
     /// Evaluate at most this many sequences, each of the model's context length.
     #[arg(long)]
     pub windows: Option<u64>,
@@ -64,6 +67,14 @@ pub(crate) struct Options {
 /// Evaluates the state of a folder.
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let columns = &options.columns.names[..];
+    if let Some(model) = TrainedTable::exported(options.state.session.as_deref())? {
+        if options.data.is_empty() || options.earlier.choice().is_some() {
+            return Err(CommandError::Usage(
+                "an export has one state and no rows; give only a table with --data".into(),
+            ));
+        }
+        return table::on_files(&model, options, output);
+    }
     let offline = state_at(
         load_built_in(dir, options.state.session.as_deref(), output)?,
         options.earlier.choice(),
@@ -80,13 +91,17 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     if !options.data.is_empty() {
         return match offline.charter.manifest.model.is_of_texts() {
             true => read_others(&offline, options, columns, output),
-            false if !columns.is_empty() => {
-                Err(CommandError::Usage("--column applies only to language models".into()))
-            }
-            false => judge(&offline, options, &options.table_files.settings(), output),
+            false => table::on_files(&TrainedTable::of(&offline)?, options, output),
         };
     }
     let manifest = &offline.charter.manifest;
+    let model = manifest.data.schema().map(|_| TrainedTable::of(&offline)).transpose()?;
+    if let Some(model @ TrainedTable { fit: Some(fit), .. }) = &model {
+        return table::estimates(&offline, model, fit, options, output);
+    }
+    if options.page.is_some() {
+        return Err(CommandError::Usage("--page needs --data, unless the session is an exact fit".into()));
+    }
     let texts = offline.texts()?;
     let data = data_in(&offline.folder, &offline.charter, &texts, offline.tokenizer().as_deref())?;
     require_validation_set(&data, "name a test set with --data")?;
@@ -113,8 +128,8 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     if let Some(share) = accuracy {
         object["accuracy"] = share.into();
     }
-    let (quality, uncertainty) = match manifest.data.schema() {
-        Some(_) => held_out(&data, &mut predictor(&offline, options.threads, output)?).unzip(),
+    let (quality, uncertainty) = match model {
+        Some(model) => held_out(&data, &mut model.predictor(options.threads, output)?).unzip(),
         None => (None, None),
     };
     if let Some(quality) = &quality {
@@ -158,38 +173,6 @@ fn comparison(loss: f64, shared: &Quality, alone: &Measured) -> String {
         alone.rows,
         line("shared model", loss, shared),
         line("this site alone", alone.loss, &alone.quality)
-    )
-}
-
-/// The reader of tables that are not the session's own. It tells the user what it makes of these `files`.
-pub(crate) fn reader_of(
-    offline: &Offline,
-    files: &[PathBuf],
-    settings: &TableSettings,
-    needs_label: bool,
-    output: Output,
-) -> Result<TableReader, CommandError> {
-    let trained = TableSettings::read(&offline.folder)?;
-    // A site that has dropped incomplete rows from training may still want them predicted.
-    let filled = trained.missing.filter(|gaps| *gaps == Gaps::Filled);
-    let settings = TableSettings { missing: settings.missing.or(filled), ..settings.clone() };
-    let mut reader = TableReader::new(&offline.charter.manifest, &settings).ok_or_else(no_schema)?;
-    if let Some(first) = files.first().filter(|_| !trained.renamed.is_empty() || !trained.mapped.is_empty()) {
-        let as_written = Sheet::open(
-            first,
-            &Reading { renamed: Default::default(), mapped: Default::default(), ..reader.reading.clone() },
-        )?;
-        reader.reading.inherit(&trained.reading(), as_written.names());
-    }
-    let profile = reader.profile(files, needs_label)?;
-    [profile.notes(), profile.warnings()].concat().iter().for_each(|line| output.note(line));
-    Ok(reader)
-}
-
-fn no_schema() -> CommandError {
-    CommandError::Failed(
-        "this session has no table schema: it trains a language model, or it was created by an older release"
-            .into(),
     )
 }
 
@@ -240,51 +223,6 @@ fn read_others(
     Ok(())
 }
 
-/// Evaluates on the tables given with `--data`.
-fn judge(
-    offline: &Offline,
-    options: &Options,
-    settings: &TableSettings,
-    output: Output,
-) -> Result<(), CommandError> {
-    let mut predictor = predictor(offline, options.threads, output)?;
-    let reader = reader_of(offline, &options.data, settings, true, output)?;
-    let rows = driftless_datasets::read(&options.data, &reader.schema, &reader.reading)?;
-    if rows.labels.is_empty() {
-        return Err(CommandError::Failed(
-            "the files given with --data contain no rows to evaluate on".into(),
-        ));
-    }
-    let mut predicted = Vec::new();
-    for first in (0..rows.labels.len()).step_by(ROWS) {
-        predicted.extend(predictor.predict(&rows.features(first..rows.labels.len().min(first + ROWS)))?);
-    }
-    let quality = predictor.quality(&predicted, &rows.labels);
-    let uncertainty = Uncertainty::of(&predictor, &predicted, &rows.labels, &quality);
-    let (height, digest) = (offline.state.control.height, offline.state.digest());
-    let count = rows.labels.len();
-    if let Some(path) = &options.page {
-        let about = format!("Evaluated on {count} rows at height {height}, state {}", digest.short());
-        let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
-        let judged =
-            Judged { name, about, schema, told: &predicted, labels: &rows.labels, quality: &quality };
-        files::write(
-            path,
-            page(&judged, &uncertainty.lines()),
-            &files::session_inputs(&offline.folder).and(&options.data),
-        )?;
-    }
-    let object = json!({
-        "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality,
-        "uncertainty": uncertainty,
-    });
-    output.result(&object, || {
-        let lines = [quality.lines(), uncertainty.lines()].concat().join("\n");
-        format!("{count} rows at height {height}, state {}\n{lines}", digest.short())
-    });
-    Ok(())
-}
-
 /// Loads the latest state of the session that `argument` names.
 pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result<Offline, CommandError> {
     let offline = Offline::load(offline::find(dir, argument)?)?;
@@ -311,30 +249,6 @@ pub(crate) fn load_built_in(
     }
     Ok(offline)
 }
-
-/// Batch size for inference with tabular models.
-pub(crate) const ROWS: usize = 256;
-
-/// A predictor for the latest model of a session that has a table schema.
-pub(crate) fn predictor(
-    offline: &Offline,
-    threads: Option<usize>,
-    output: Output,
-) -> Result<Predictor, CommandError> {
-    let manifest = &offline.charter.manifest;
-    let schema = manifest.data.schema().ok_or_else(no_schema)?;
-    if schema.balanced && schema.outputs() > 1 {
-        output.note(&format!("warning: {OVERSAMPLED}"));
-    }
-    Ok(Predictor::new(
-        evaluator(offline, &offline.state, threads, ROWS)?,
-        schema,
-        manifest.class_shares.clone(),
-    ))
-}
-
-/// What `balanced` in a schema means for the predictions.
-pub(crate) const OVERSAMPLED: &str = "this session oversamples rare classes, so their probabilities are too high, and must not be read as risks";
 
 /// The model's metrics on the validation set.
 pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<(Quality, Uncertainty)> {
