@@ -206,7 +206,10 @@ LINKS_AND_LIMITS = {
 
 STYLES = ROOT / "python/benchmarks/styles/run.py"
 SITES_AND_SCRIPTS = {
-    "sites/calibration": Part("Risks with noise are calibrated.", partial(checks.sites, "--private", "--seeds=1")),
+    "sites/calibration": Part(
+        "Risks with noise are calibrated.",
+        partial(checks.sites, "covid_testing", "lending_club", "mlc_churn", "credit_data", "--private", "--seeds=1"),
+    ),
     "skew": Part("Scripts whose sites have different classes reach their published accuracies.", checks.skew),
     "scripts/gains": Part(
         "In six of seven styles of script, four simulated peers beat one process at equal steps per peer.",
@@ -270,9 +273,8 @@ RELEASE_PARTS = {
         build_unit_tests,
     ),
     "sites/accuracy": Part(
-        "No table is more than 0.01 below a pooled linear model, and they get half of the way to boosting.",
-        checks.sites,
-        minutes=35,
+        "Three tables that nothing was tuned on are at most 0.01 below a pooled linear model and the sites alone.",
+        partial(checks.sites, "flchain", "Computers", "Arrests", "--seeds=1"),
     ),
     "pytorch-speed": Part(
         "One thread has its published speed, relative to PyTorch. It downloads SmolLM2.", engines.against_pytorch

@@ -121,11 +121,20 @@ pub(crate) fn votes(design: &Design, table: &Encoded, rows: &[Row]) -> Vec<bool>
 /// A column's curves share their intervals, which are unions of those of all rows. No difference between curves is then a small cell.
 fn intervals(design: &Design, votes: &[f32]) -> Vec<Vec<Range<usize>>> {
     let (groups, needed) = (groups(design), if design.is_masked { 1.0 } else { design.sites as f32 });
+    let (cells, windows) = votes.split_at(design.class_cells.end);
     let column = |group: Group| group.map(|(input, _)| input);
     let mut all: Vec<Vec<Range<usize>>> = Vec::new();
     for group in groups.iter().copied() {
-        let of_column =
-            || groups.iter().zip(votes.chunks(WINDOWS)).filter(|(other, _)| column(**other) == column(group));
+        // With masks, the rows of a category without a vote have been left out.
+        let has_rows = |(input, category): (usize, usize)| {
+            !design.is_masked || cells[design.inputs[input].first_cell + category] > 0.0
+        };
+        let of_column = || {
+            groups
+                .iter()
+                .zip(windows.chunks(WINDOWS))
+                .filter(|(other, _)| column(**other) == column(group) && other.is_none_or(has_rows))
+        };
         let is_agreed = |steps: Range<usize>| of_column().all(|(_, votes)| votes[window(&steps)] >= needed);
         let (mut own, mut start) = (Vec::new(), 0);
         for end in 1..=STEPS {

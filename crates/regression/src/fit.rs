@@ -1,6 +1,6 @@
 //! The estimates of a finished fit, in the units of the table's columns.
 
-use driftless_protocol::agreed::manifest::{Scale, Target};
+use driftless_protocol::agreed::manifest::{Scale, Schema, Target};
 use driftless_protocol::method::Newton;
 use driftless_protocol::method::cholesky::{Cholesky, packed};
 use serde::Serialize;
@@ -196,6 +196,9 @@ impl<'a> Inference<'a> {
                 intercept.extend(is_part.then(|| (at, -unit * f64::from(middle) / f64::from(spread))));
             }
             for (category, at) in input.categories().iter().skip(1).zip(at..) {
+                if category == Schema::OTHER && self.problems[at] == Some(Problem::Constant) {
+                    continue;
+                }
                 let reference = input.categories().first().cloned();
                 terms.push(Term {
                     category: Some(category.clone()),
@@ -239,7 +242,7 @@ impl Fit {
                 .flat_map(|equation| inference.terms(equation, classes.get(equation), label))
                 .collect(),
             concordance: (pairs[1] > 0.0).then(|| pairs[0] / pairs[1]),
-            curves: curves::read(design, &outer[layout.votes][design.class_cells.end..], &sums[at.curves]),
+            curves: curves::read(design, &outer[layout.votes], &sums[at.curves]),
             calibration: sums[at.calibration]
                 .chunks(calibration::SUMS)
                 .map(|sums| calibration::read(sums, unit))

@@ -195,13 +195,7 @@ impl Site {
                 risk: fitted.risk,
             });
             sums[at.pairs].copy_from_slice(&cox::concordant_pairs(&Vec::from_iter(subjects)));
-            curves::write_sums(
-                design,
-                &self.table,
-                &selected.rows,
-                &votes[design.class_cells.end..],
-                &mut sums[at.curves],
-            );
+            curves::write_sums(design, &self.table, &selected.rows, votes, &mut sums[at.curves]);
         }
         if self.shares_calibration {
             let own = &mut sums[at.calibration][place * calibration::SUMS..][..calibration::SUMS];

@@ -228,7 +228,7 @@ fn without_masks_a_rare_outcome_is_refused() {
 
 #[test]
 fn curves_are_the_pooled_product_limit_and_no_interval_has_few_events() {
-    let schema = schema(&[("x", Kind::Category(names("a b"))), TIME], Some("0 1"));
+    let schema = schema(&[("x", Kind::Category(names("a b (other)"))), TIME], Some("0 1"));
     for (seed, mut random) in (0..8).map(|seed| (seed, StdRng::seed_from_u64(seed))) {
         let mut subject = |_| {
             let (x, censored) = (random.random_range(0..2), random.random_range(0.0..14.0));

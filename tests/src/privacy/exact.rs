@@ -6,7 +6,7 @@ use std::path::Path;
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 
-use super::{Site, await_phrase, drawn};
+use super::{Site, assert_refused, await_phrase, drawn};
 
 fn data(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("data/studies").join(name)).unwrap()
@@ -145,6 +145,7 @@ fn an_outside_hospital_runs_the_export_and_the_card_has_the_intervals() {
         outside.last_line(&format!("eval {model} --data TABLE"))["quality"]["r2"].as_f64().unwrap() > 0.9999
     );
 
+    assert_eq!(site.last_line("audit ward")["disclosures"]["metrics"], 1);
     let audit = site.run("audit ward").done();
     assert!(audit.starts_with("This site sent 25 updates") && audit.lines().count() < 45, "{audit}");
     assert!(
@@ -158,6 +159,6 @@ fn what_an_exact_fit_cannot_protect_is_refused() {
     let north = Site::with(&doses(0..200));
     let mut creator = north.start("new ward --private --data TABLE --model linear");
     let join = format!("join {} --data TABLE", creator.event("founded")["invitation"].as_str().unwrap());
-    Site::with(&doses(200..209)).run(&join).refused(1, &["It needs 10"]);
-    Site::with(&doses(200..400)).run(&format!("{join} --privacy-budget 8")).refused(1, &["exact fit"]);
+    assert_refused(Site::with(&doses(200..209)).run(&join), 1, "It needs 10");
+    assert_refused(Site::with(&doses(200..400)).run(&format!("{join} --privacy-budget 8")), 1, "exact fit");
 }

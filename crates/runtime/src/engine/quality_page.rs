@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use super::quality::{Classes, Quality};
 
 /// The size of a plot in pixels.
-pub(super) const SIZE: (u32, u32) = (560, 420);
+pub(super) const SIZE: (u32, u32) = (530, 400);
 
 /// The results of an evaluation.
 pub struct Judged<'a> {

@@ -95,6 +95,11 @@ fn add_calibration(page: &mut Page, fit: &Fit, sites: &[String]) {
     });
 }
 
+/// A colour of the palette, but not its yellow, which is too pale for a line.
+fn color(index: usize) -> RGBAColor {
+    Palette99::pick(index + usize::from(index >= 2)).to_rgba()
+}
+
 /// The range of some values with a margin, unless there are none.
 fn range(values: impl Iterator<Item = f64> + Clone) -> Result<std::ops::Range<f64>, &'static str> {
     let (least, most) =
@@ -145,9 +150,15 @@ fn draw_curves(root: &Root<'_>, curves: &[Curve], time: &str) -> PlotResult {
         .x_label_area_size(36)
         .y_label_area_size(48)
         .build_cartesian_2d(0.0..end, 0.0..1.0)?;
-    chart.configure_mesh().x_desc(time).y_desc("share without the event").max_light_lines(0).draw()?;
+    chart
+        .configure_mesh()
+        .x_desc(time)
+        .x_label_formatter(&|time| (*time as f32).to_string())
+        .y_desc("share without the event")
+        .max_light_lines(0)
+        .draw()?;
     for (index, curve) in curves.iter().enumerate() {
-        let color = Palette99::pick(index).to_rgba();
+        let color = color(index);
         let line = |of: &dyn Fn(&driftless_regression::CurvePoint) -> f64| {
             Vec::from_iter(
                 [(0.0, 1.0)].into_iter().chain(curve.points.iter().map(|point| (point.time, of(point)))),
@@ -179,8 +190,7 @@ fn draw_calibration(root: &Root<'_>, sites: &[String], groups: &[Vec<RiskGroup>]
     for (index, (site, groups)) in
         sites.iter().zip(groups).enumerate().filter(|(_, (_, groups))| !groups.is_empty())
     {
-        let (color, points) =
-            (Palette99::pick(index).to_rgba(), groups.iter().map(|group| (group.expected, group.observed)));
+        let (color, points) = (color(index), groups.iter().map(|group| (group.expected, group.observed)));
         chart
             .draw_series(LineSeries::new(points, color.filled().stroke_width(2)).point_size(3))?
             .label(site)

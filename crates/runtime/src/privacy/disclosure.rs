@@ -106,12 +106,15 @@ impl Logged {
     /// What the message of this entry tells about the site.
     pub fn disclosures(&self) -> Vec<Disclosure> {
         match self {
-            Logged::Update { gradient, statistics, .. } => {
-                [Some(Updates), gradient.then_some(Gradients), statistics.then_some(Statistics)]
-                    .into_iter()
-                    .flatten()
-                    .collect()
-            }
+            Logged::Update { gradient, statistics, metrics, .. } => [
+                Some(Updates),
+                gradient.then_some(Gradients),
+                statistics.then_some(Statistics),
+                metrics.then_some(Metrics),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
             Logged::Metrics(_) => vec![Metrics],
             Logged::Announcement(_) | Logged::Declaration(_) | Logged::Name { .. } => vec![Counts],
             Logged::Begun { .. } | Logged::Recipient { .. } => Vec::new(),

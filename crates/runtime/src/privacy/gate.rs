@@ -9,6 +9,7 @@ use std::sync::Arc;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::Array;
+use driftless_protocol::method::Newton;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
@@ -37,6 +38,8 @@ pub(crate) struct Gate<E> {
     progress: f32,
     unnamed: u64,
     batch: u64,
+    /// Where an exact fit's parameters count its rounds.
+    rounds: Option<usize>,
 }
 
 /// By fragment, the ranges of the flat parameters that hold running statistics, each with its place in the fragment.
@@ -84,6 +87,7 @@ impl<E: Engine> Gate<E> {
             progress: 0.0,
             unnamed: 0,
             batch: charter.manifest.training.batch.into(),
+            rounds: charter.manifest.model.regression().map(|shape| shape.layout().rounds),
         })
     }
 
@@ -101,6 +105,7 @@ impl<E: Engine> Gate<E> {
     /// Carries out one order. A full disk delays the result for as long as it `is_wanted`.
     pub(crate) fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
         let measuring = if let Work::Measure { opening, .. } = &work { Some(opening.ordinal) } else { None };
+        let ends_fit = matches!((&work, self.rounds), (Work::Encode { outer, .. }, Some(at)) if outer.to_vec()[at] as u32 + 1 == Newton::ROUNDS);
         // Steps whose charge could not be saved must not reach a checkpoint.
         if let Err(failure) = self.site.save_charges(&is_wanted) {
             return WorkDone::Failed(failure);
@@ -144,6 +149,7 @@ impl<E: Engine> Gate<E> {
                     noise,
                     gradient,
                     statistics,
+                    metrics: ends_fit && self.site.discloses(Disclosure::Metrics),
                 })
             }
             WorkDone::Measured { .. } => {
@@ -155,6 +161,7 @@ impl<E: Engine> Gate<E> {
                     noise,
                     gradient: false,
                     statistics: false,
+                    metrics: false,
                 })
             }
             // Metrics are logged from the message that carries them.

@@ -51,6 +51,9 @@ pub enum Logged {
         /// Whether it may include running statistics.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         statistics: bool,
+        /// Whether it may include the site's calibration.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        metrics: bool,
     },
     /// Validation metrics for the other members.
     Metrics(SentMetrics),

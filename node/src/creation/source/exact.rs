@@ -55,7 +55,7 @@ pub(super) fn design(request: &Request, options: &TableOptions, schema: &Schema)
     }
     // A site that comes after the start cannot take part, so all that have sent a summary are awaited.
     let fewest = if codec == Some(Codec::Masked) { masking::FEWEST as u16 } else { 1 };
-    let sites = request.sites.minimum.or(options.sites()).unwrap_or(2).max(fewest);
+    let sites = request.sites.minimum.max(options.sites()).unwrap_or(2).max(fewest);
     let is_masked = codec
         .map_or(usize::from(sites) >= masking::FEWEST && !request.sites.declines_masks, |codec| {
             codec == Codec::Masked
@@ -85,7 +85,7 @@ pub(super) fn draft(
     let (rows, lines) = reader.check(&request.data)?;
     lines.iter().for_each(|line| creator.output.note(line));
     creator.output.note(&format!(
-        "note: the fit starts when {} sites are here, and takes no further ones; --min-sites sets their number",
+        "note: the fit starts when {} sites are here, and takes no further ones. To wait for more, give --min-sites",
         shape.sites
     ));
     let mut requested = request.requested();

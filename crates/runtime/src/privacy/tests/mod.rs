@@ -175,6 +175,7 @@ fn the_gate_clips_charges_and_logs_the_updates_of_any_engine() {
         noise: true,
         gradient: false,
         statistics: false,
+        metrics: false,
     };
     assert_eq!(logged(&folder), [Logged::Begun { complete: true }, update]);
     assert_eq!(release(&folder, 9), 4);

@@ -101,7 +101,10 @@ impl Driver {
 
     fn would_keep_head(&self) -> bool {
         let control = &self.session.state().control;
-        self.is_owner_or_voter() && self.session.chain_end() <= control.height && !has_untried_rate(control)
+        self.is_owner_or_voter()
+            && self.session.chain_end() <= control.height
+            && !has_untried_rate(control)
+            && !self.parts.charter.manifest.method.is_exact()
     }
 
     pub(super) fn validation_begins(&mut self) {
