@@ -125,12 +125,15 @@ def test_tokens_and_learned_positions_are_those_of_transformers(number, tmp_path
 
 @pytest.mark.parametrize(
     ("settings", "expected"),
-    [({"tokenizer_class": "CodeLlamaTokenizer"}, "CodeLlama"), ({"eos_token": "<e>"}, '"<e>"')],
+    [
+        ({"tokenizer_class": "CodeLlamaTokenizer"}, ("warning: ", "CodeLlama")),
+        ({"eos_token": "<e>"}, ("error: ", '"<e>"')),
+    ],
 )
-def test_what_may_still_differ_gets_a_warning(settings, expected, tmp_path):
+def test_what_may_differ_gets_a_warning_and_what_does_is_refused(settings, expected, tmp_path):
     save_model(tmp_path, "llama", "llama2", {}, random.Random(0))
     path = tmp_path / "tokenizer_config.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | settings))
     (tmp_path / "a.txt").write_text("the desk")
     words = ["driftless", "preview", "--dir", tmp_path / "d", "--from", tmp_path, "--data", tmp_path / "a.txt"]
-    assert expected in subprocess.run(words, capture_output=True, text=True).stderr.partition("warning: ")[2]
+    assert expected[1] in subprocess.run(words, capture_output=True, text=True).stderr.partition(expected[0])[2]

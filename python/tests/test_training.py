@@ -15,6 +15,9 @@ def train_together(folders, datasets, joiner_options=None, **options):
     creator = create(folders[0], *models[0], start_with=len(datasets), **options)
     joined = zip(folders[1:], models[1:], strict=False)
     peers = [creator, *(driftless.join(creator.invitation, *m, dir=f, **joiner_options or {}) for f, m in joined)]
+    if joiner_options and "privacy_budget" in joiner_options:
+        # The creator goes on alone once that is spent.
+        command(folders[0], "change", "--min-sites=1")
     runs = [in_background(train, p, *m, d) for p, m, d in zip(peers, models, datasets, strict=True)]
     seen = [run.result() for run in runs]
     for peer, (model, _) in zip(peers, models, strict=True):

@@ -225,7 +225,7 @@ fn a_site_stops_at_its_privacy_budget_and_can_audit_its_updates() {
     let page = folder.path().join("audit.html");
     run(["audit", "ward", "--page", text(&page), "--dir", text(&dir)]).done();
     let page = std::fs::read_to_string(page).unwrap();
-    assert!(page.contains("epsilon 2.84 of 3") && page.contains(updates[4]["block"].as_str().unwrap()));
+    assert!(page.contains("epsilon 2.84 of 3") && page.contains("This site sent 5 updates"));
 
     // The spent budget survives a restart.
     let mut again = Running::start(["run"].iter().chain(&node));

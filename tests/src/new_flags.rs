@@ -253,7 +253,9 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
     }
     assert!(ignored.is_empty(), "ignored:\n{}", ignored.join("\n"));
     // These samples choose another source, or name something that the files lack.
-    let always_refused = ["--column", "--encoding", "--sheet", "--tensors", "--manifest", "--from"];
+    // A Cox model needs other flags than these sources have, and has tests of its own.
+    let always_refused =
+        ["--event", "--column", "--encoding", "--sheet", "--tensors", "--manifest", "--from"];
     for (_, flag, _) in SAMPLES.iter().map(|sample| parts(sample)) {
         assert!(honoured.contains(&flag) || always_refused.contains(&flag), "no source honours {flag}");
     }

@@ -203,7 +203,7 @@ fn repeating_a_setting_of_a_table_changes_nothing() {
         "",
         "--private",
         "--private --model mlp",
-        "--private --model linear",
+        "--private --model linear --method fedavg",
         "--private --model mlp --method fedavg",
     ] {
         assert_repeatable(&folder, &format!("--data a.csv --seed 1 {flags}"));

@@ -99,7 +99,7 @@ mod tests {
                     .chain((0..classes).map(move |class| (last + 4 * classes + class, 1.0)))
             };
             let mut whole = vec![0.0_f32; 32 + 5 * classes];
-            places(0).chain(places(1)).for_each(|(at, _)| whole[at] = (at * 7 % 11) as f32 / 10.0 - 0.3);
+            places(0).chain(places(1)).for_each(|(at, _)| whole[at] = (at * 7 % 11) as f32 / 10.0 - 0.1);
             let (mut loss, mut expected) = (0.0, vec![0.0; whole.len()]);
             for member in 0..2 {
                 let own: Vec<f32> = places(member).map(|(at, factor)| whole[at] * factor).collect();
@@ -110,9 +110,8 @@ mod tests {
                     .for_each(|((at, factor), value)| expected[at] += value * factor / 2.0);
             }
             let (nats, found) = gradient(shape(4).with_members(2), &whole, &labels);
-            assert!(
-                (nats - loss).abs() < 1e-5 && expected.iter().filter(|value| **value != 0.0).count() > 20
-            );
+            assert!((nats - loss).abs() < 1e-5, "{nats} {loss}");
+            assert!(expected.iter().filter(|value| **value != 0.0).count() > 20);
             assert!(
                 found.iter().zip(&expected).all(|(found, exact)| (found - exact).abs() < 1e-5),
                 "{found:?} {expected:?}"

@@ -75,11 +75,13 @@ impl Columnar {
         for (row, number) in self.rows()?.zip(1..) {
             let fields = row?.into_columns();
             let read = |(at, in_nanoseconds): &(usize, bool)| match (&fields[*at].1, dialect) {
-                (Field::Long(time), Dialect::Rules6) if *in_nanoseconds => {
+                (Field::Long(time), Dialect::Rules6 | Dialect::Strict) if *in_nanoseconds => {
                     Cell::Date(*time as f64 / (1e6 * MILLIS_OF_DAY))
                 }
-                (Field::Decimal(decimal), Dialect::Rules6) => Cell::Number(value_of(decimal)),
-                (Field::Bytes(bytes), Dialect::Rules6) => {
+                (Field::Decimal(decimal), Dialect::Rules6 | Dialect::Strict) => {
+                    Cell::Number(value_of(decimal))
+                }
+                (Field::Bytes(bytes), Dialect::Rules6 | Dialect::Strict) => {
                     let text = bytes.as_utf8().ok().filter(|text| !text.contains(char::is_control));
                     text.map_or(Cell::Empty, |text| Cell::written(text, dialect))
                 }

@@ -11,6 +11,11 @@ pub(crate) const FEWEST: u64 = 10;
 /// Means that differ by this factor, together with their deviations, show another unit.
 const OTHER_UNIT: f64 = 5.0;
 
+/// Whether a mean and a deviation are both multiplied by about the same large factor, as pounds are against kilograms.
+fn is_one_factor([mean, deviation]: [f64; 2]) -> bool {
+    mean.max(1.0 / mean) > 1.8 && (0.8..1.25).contains(&(mean / deviation))
+}
+
 /// Whether the numbers are plainly in another unit than the session's: most would be clamped, or they are all scaled.
 pub(crate) fn has_other_unit(numbers: &Moments, scale: Scale) -> bool {
     let (middle, spread) = (f64::from(scale.middle), f64::from(scale.spread));
@@ -21,15 +26,18 @@ pub(crate) fn has_other_unit(numbers: &Moments, scale: Scale) -> bool {
     let are_smaller =
         shift > 1.5 && factors.iter().all(|factor| (f64::MIN_POSITIVE..1.0 / OTHER_UNIT).contains(factor));
     numbers.count >= FEWEST
-        && (shift > f64::from(LIMIT) || are_larger || are_smaller && factors[1] < 1.5 * factors[0])
+        && (shift > f64::from(LIMIT)
+            || shift > 3.0 && is_one_factor(factors)
+            || are_larger
+            || are_smaller && factors[1] < 1.5 * factors[0])
 }
 
 /// Whether a site's column is plainly another site's times a large factor.
 pub(crate) fn is_multiple(larger: Scale, smaller: Scale) -> bool {
     let factors = [larger.middle / smaller.middle, larger.spread / smaller.spread].map(f64::from);
-    smaller.middle > 1.5 * smaller.spread
-        && factors[0] > OTHER_UNIT
-        && (0.5..2.0).contains(&(factors[0] / factors[1]))
+    let are_apart = larger.middle - smaller.middle > 2.0 * (larger.spread + smaller.spread);
+    let is_large = factors[0] > OTHER_UNIT && (0.5..2.0).contains(&(factors[0] / factors[1]));
+    smaller.middle > 1.5 * smaller.spread && (is_large || are_apart && is_one_factor(factors))
 }
 
 /// How a column's numbers differ from the session's, if they are far off.

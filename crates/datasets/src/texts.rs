@@ -155,7 +155,6 @@ mod tests {
             ("play.txt", PLAY.as_bytes().to_vec()),
             ("play", [b"\xef\xbb\xbf", PLAY.as_bytes()].concat()),
             ("play.txt", PLAY.replace('\n', "\r\n").into_bytes()),
-            ("play.txt", WINDOWS_1252.encode(PLAY).0.into_owned()),
             ("play.txt", [b"\xff\xfe", &wide[..]].concat()),
             ("play.txt.gz", gzip),
             ("play.txt.zst", zstd::encode_all(PLAY.as_bytes(), 1).unwrap()),
@@ -163,6 +162,8 @@ mod tests {
         for (name, bytes) in forms {
             assert_eq!(read(name, &bytes).as_deref(), Ok(PLAY), "{name} {:?}", &bytes[..8]);
         }
+        let refusal = read("play.txt", &WINDOWS_1252.encode(PLAY).0).unwrap_err();
+        assert!(refusal.contains("line 1 is not valid UTF-8") && refusal.contains("--encoding"), "{refusal}");
     }
 
     #[test]

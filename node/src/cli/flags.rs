@@ -134,7 +134,13 @@ impl PrivacyFlags {
     ) -> Option<Budget> {
         let budget = self.privacy_budget?;
         // A ledger that cannot be read is reported when the budget is stored.
-        let stored = folders.into_iter().find_map(|folder| Some(Ledger::open(&folder).ok()??.budget()));
+        let stored = folders.into_iter().find_map(|folder| {
+            // That of a refused join binds nobody.
+            Ledger::open(&folder)
+                .ok()?
+                .filter(|ledger| folder.exists() || ledger.released() > 0)
+                .map(|ledger| ledger.budget())
+        });
         let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
         let unit = privacy_unit.or(stored.map(|stored| stored.unit)).unwrap_or(Unit::Record);
         let usual = || if unit == Unit::Record { table.1.default_delta(table.0) } else { DEFAULT_DELTA };

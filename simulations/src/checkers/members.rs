@@ -20,6 +20,8 @@ pub(super) struct Members {
     contributors: usize,
     /// An abandoned round of secure aggregation is held only against the sites that its roster lacks.
     masked: bool,
+    /// A slot with too few sites is given up, which is held against none.
+    keeps_minimum: bool,
     /// The missed slots after which a member must be removed.
     limit: u32,
     missed: BTreeMap<(PeerKey, u16), u32>,
@@ -30,11 +32,12 @@ impl Members {
     pub(super) fn new(charter: &Charter) -> Members {
         let contributors = usize::from(charter.manifest.max_contributors);
         let (session, masked) = (charter.session, charter.is_masked());
+        let keeps_minimum = charter.manifest.keeps_minimum;
         // Invited members may miss a minute of timed rounds, up to 60 of them.
         let rounds = charter.features.timed_rounds.filter(|_| charter.features.full_weights);
         let limit =
             rounds.map_or(MISSED, |rounds| ((60_000_000 / rounds.time.0.max(1)) as u32).clamp(MISSED, 60));
-        Members { session, contributors, masked, limit, missed: BTreeMap::new() }
+        Members { session, contributors, masked, keeps_minimum, limit, missed: BTreeMap::new() }
     }
 
     /// A block leads from one control page to the next.
@@ -84,6 +87,10 @@ impl Members {
     /// Records which members were selected for a slot and which were counted.
     fn close(&mut self, before: &ControlPage, block: &Block, closing: &Closing) {
         let slot = closing.slot;
+        let lowered = before.changes().iter().any(|(_, change)| *change == Change::MinSites(1));
+        if self.keeps_minimum && !lowered && !self.masked && closing.counted.is_empty() {
+            return;
+        }
         for key in before.drawn(slot.ordinal, block.parent, self.contributors) {
             let is_absent = before.roster().is_some_and(|roster| !roster.sites().contains(&key));
             if !self.masked || !closing.counted.is_empty() || is_absent {

@@ -102,7 +102,7 @@ fn no_count_below_ten_is_shown_or_follows_from_a_margin() {
 
 #[test]
 fn a_mean_that_one_record_dominates_is_withheld() {
-    let mut rows = patients(1, 300, 4);
+    let mut rows = patients(1, 3000, 4);
     rows[0] = (Some(123_456.0), "I", "well");
     let means =
         Vec::from_iter(summary(&rows).cohort.iter().map(|stratum| stratum.columns["lab"].mean.is_some()));

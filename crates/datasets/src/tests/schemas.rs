@@ -130,7 +130,7 @@ fn broken_rows_are_named() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string());
     let broken = |from: &str, to: &str| refused(&content.replacen(from, to, 1), &SchemaOptions::default());
     assert!(broken("47,113", "47;113").contains("line 3: the row has 3 cells, but the others have 4"));
-    assert!(broken("47,113", "<50,113").contains("line 3: a is \"<50\", which is not a number: replace it"));
+    assert!(broken("47,113", "~50,113").contains("line 3: a is \"~50\", which is not a number"));
     assert!(broken("47,113", "47,113,5").contains("line 3: the row has 5 cells"));
     assert!(
         refused("one column\nis no table\n", &SchemaOptions::default())

@@ -111,6 +111,9 @@ pub struct Declared {
     pub per_record: Option<bool>,
     /// Whether the validation loss has stopped improving.
     pub converged: bool,
+    /// The height that it has then named as the best.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub best: Option<Height>,
 }
 
 /// The log, open for appending.

@@ -3,7 +3,7 @@
 //! The patterns name every field of a site's statements, so that a new one does not compile until it is handled here.
 
 use driftless_protocol::agreed::block::{Announcement, Block, HeldOut, Item, Payload, Slot, Work};
-use driftless_protocol::agreed::membership::{Declaration, Noise};
+use driftless_protocol::agreed::membership::{Convergence, Declaration, Noise};
 use driftless_protocol::method::masking::Sealed;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::Record;
@@ -61,9 +61,10 @@ fn name(DisplayName { serial, text }: &DisplayName) -> Logged {
 
 fn declaration(&Declaration { height, noise, convergence }: &Declaration) -> Logged {
     let converged = convergence.is_reached();
+    let best = if let Convergence::Best(best) = convergence { Some(best) } else { None };
     let (per_record, epsilon) =
         noise.map(|Noise { per_record, epsilon }| (per_record, f32::from_bits(epsilon))).unzip();
-    Logged::Declaration(Declared { model_height: height, epsilon, per_record, converged })
+    Logged::Declaration(Declared { model_height: height, epsilon, per_record, converged, best })
 }
 
 fn declaration_in(block: &Block, me: PeerKey) -> Option<Logged> {

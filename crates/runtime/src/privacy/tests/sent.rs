@@ -33,6 +33,7 @@ fn assert_logged(statement: &impl Debug, entry: Option<Logged>, expected: &Value
             "start" => continue,
             "height" => "model_height",
             "length" => "bytes",
+            "convergence" => "best",
             same => same,
         };
         assert!(!expected[key].is_null(), "the audit log lacks `{field}` of {statement:?}");
@@ -88,8 +89,12 @@ fn every_field_of_a_name_and_of_a_declaration_is_logged() {
     assert_logged(&name, Logged::from_message(&Message::GetCredit(Some(signed(&name))), CREATOR), &expected);
 
     let noise = Some(Noise { per_record: true, epsilon: 8_f32.to_bits() });
-    let declaration = Declaration { height: 3, noise, convergence: Default::default() };
-    let expected = json!({ "event": "declaration", "model_height": 3, "epsilon": 8.0, "per_record": true, "converged": false });
+    let declaration = Declaration {
+        height: 3,
+        noise,
+        convergence: driftless_protocol::agreed::membership::Convergence::Best(2),
+    };
+    let expected = json!({ "event": "declaration", "model_height": 3, "epsilon": 8.0, "per_record": true, "converged": true, "best": 2 });
     assert_logged(
         &declaration,
         Logged::from_message(&Message::Declare(signed(&declaration)), CREATOR),

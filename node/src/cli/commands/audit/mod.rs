@@ -179,7 +179,9 @@ fn details(
     );
     section(
         "The latest validation metrics sent to the other members:",
-        Vec::from_iter(record.metrics.last().map(metrics_line)),
+        Vec::from_iter(
+            record.metrics.iter().max_by_key(|sent| sent.content.rows.is_some()).map(metrics_line),
+        ),
     );
     section(
         "The latest declaration sent to the other members:",
@@ -214,7 +216,7 @@ fn metrics_line(sent: &Sent<SentMetrics>) -> String {
 }
 
 fn declaration_line(sent: &Sent<Declared>) -> String {
-    let Declared { model_height, epsilon, per_record, converged } = sent.content;
+    let Declared { model_height, epsilon, per_record, converged, .. } = sent.content;
     let unit = if per_record == Some(true) { "record" } else { "site" };
     let noise =
         epsilon.map_or("no noise".into(), |epsilon| format!("a budget of epsilon {epsilon} per {unit}"));

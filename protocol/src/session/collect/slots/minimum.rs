@@ -7,8 +7,17 @@ use crate::basics::time::{Span, Time};
 
 /// While a needed site does not train, a slot closes empty only this often, since each costs the others some of their privacy budgets.
 const RETRY: Span = Span::seconds(3600);
+/// A site that has restarted or resumed may have nothing for this many slots. After those, it is taken not to train.
+const EMPTY_SLOTS: u32 = 2;
 
 impl Slots {
+    /// Notes where the slots begin that have counted nothing.
+    pub(super) fn note_progress(&mut self, ground: Ground<'_>) {
+        let control = &ground.state.control;
+        self.progress.take_if(|(tokens, _)| *tokens != control.counted_tokens);
+        self.progress.get_or_insert((control.counted_tokens, control.closed[0]));
+    }
+
     /// The members that have not disconnected.
     fn present<'a>(&'a self, ground: Ground<'a>) -> impl Iterator<Item = PeerKey> + 'a {
         ground.state.control.members.iter().map(|member| member.key).filter(|key| !self.is_gone(key))
@@ -38,10 +47,8 @@ impl Slots {
         }
         // The next slot may have enough: a site has joined, or one was unable to contribute to this particular slot.
         let has_newcomer = self.present(ground).any(|key| open.drawn.binary_search(&key).is_err());
-        let is_resting = |key: &PeerKey| {
-            self.behind.contains(key)
-                && ground.state.control.member(key).is_some_and(|member| member.recent & 1 == 0)
-        };
+        let empty = self.progress.map_or(0, |(_, first)| slot.ordinal.saturating_sub(first));
+        let is_resting = |key: &PeerKey| self.behind.contains(key) && empty >= EMPTY_SLOTS;
         if self.present(ground).filter(|key| !is_resting(key)).count()
             < ground.charter.min_sites(&ground.state.control)
         {

@@ -130,6 +130,8 @@ pub struct Slots {
     window: u32,
     /// The grace window of each stream, with decoupled pacing.
     graces: Vec<Grace>,
+    /// The counted tokens, and the first slot that has opened since they last changed.
+    progress: Option<(u64, u32)>,
     /// See [`Charter::is_on_hold`].
     is_on_hold: bool,
     /// Whether rounds are set by time.
@@ -160,6 +162,7 @@ impl Slots {
             push_time: Span::ZERO,
             certified_slot_time: None,
             window: charter.manifest.method.window(),
+            progress: None,
             is_on_hold: false,
             is_timed: false,
             misses_skips: false,
@@ -223,6 +226,7 @@ impl Slots {
         }
         self.behind.retain(|key| ground.state.control.index_of(key).is_some());
         self.forget_closed(now, ground);
+        self.note_progress(ground);
         if std::mem::replace(&mut self.is_on_hold, ground.charter.is_on_hold(&ground.state.control)) {
             self.open.values_mut().for_each(|open| open.restart_clock(now));
             self.missed.clear();
