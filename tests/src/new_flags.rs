@@ -87,6 +87,7 @@ impl Inputs {
             &format!("{TEXT} --private"),
             TABLE,
             &format!("{TABLE} --private"),
+            "--model linear --data a.csv --private",
             "--from model --data a.txt",
             "--from texts --stop-at 90000",
             "--from sites --stop-at 90000 --private",
@@ -144,7 +145,7 @@ const SAMPLES: &[&str] = &[
     "--one-vs-rest ill",
     "--time none",
     "--time dose | --event outcome=ill",
-    "--model linear | --reference outcome=well",
+    "--reference outcome=well",
     "--sheet other",
     "--private | --rename dose=amount",
     "--private | --map outcome:ill=sick",
@@ -253,9 +254,7 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
     }
     assert!(ignored.is_empty(), "ignored:\n{}", ignored.join("\n"));
     // These samples choose another source, or name something that the files lack.
-    // A Cox model needs other flags than these sources have, and has tests of its own.
-    let always_refused =
-        ["--event", "--column", "--encoding", "--sheet", "--tensors", "--manifest", "--from"];
+    let always_refused = ["--column", "--encoding", "--sheet", "--tensors", "--manifest", "--from"];
     for (_, flag, _) in SAMPLES.iter().map(|sample| parts(sample)) {
         assert!(honoured.contains(&flag) || always_refused.contains(&flag), "no source honours {flag}");
     }

@@ -8,6 +8,8 @@ use serde_json::Value;
 
 use super::{Site, assert_refused, await_phrase, drawn};
 
+const INSISTING: &str = "--accept-values";
+
 fn data(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("data/studies").join(name)).unwrap()
 }
@@ -34,11 +36,12 @@ fn create(sites: &[Site], summary_flags: &str, flags: &str) -> (Running, String)
     }
     let (summaries, schema) =
         (Vec::from_iter(sites.iter().map(|site| site.file("summary.toml"))), sites[0].file("schema.toml"));
-    sites[0].run(&format!("schema {} --out {schema}", summaries.join(" "))).done();
+    let insisting = if flags.contains(INSISTING) { INSISTING } else { "" };
+    sites[0].run(&format!("schema {} --out {schema} {insisting}", summaries.join(" "))).done();
     let mut creator =
         sites[0].start(&format!("new ward --private --data TABLE --schema {schema} --model linear {flags}"));
     let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
-    (creator, format!("join {invitation} --data TABLE --require-secure-aggregation"))
+    (creator, format!("join {invitation} --data TABLE --require-secure-aggregation {insisting}"))
 }
 
 fn await_end(nodes: &mut [Running]) {
@@ -79,7 +82,9 @@ fn flags_of(name: &str) -> String {
 fn masked_sites_get_the_estimates_of_their_pooled_rows() {
     for name in ["indo_rct", "penguins", "sacramento", "concrete", "covid_testing", "wa_churn"] {
         let sites = sites_of(&data(&format!("{name}.csv")));
-        let (creator, join) = create(&sites, &flags_of(name), "");
+        // Its sites are split by the amount of cement, which then looks like pounds at one and kilograms at another.
+        let flags = if name == "concrete" { INSISTING } else { "" };
+        let (creator, join) = create(&sites, &flags_of(name), flags);
         let mut nodes: Vec<Running> =
             sites[1..].iter().map(|site| site.start(&join)).chain([creator]).collect();
         await_end(&mut nodes);

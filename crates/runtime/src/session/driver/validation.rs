@@ -285,10 +285,13 @@ impl Driver {
 
     fn stop_at_convergence(&mut self) {
         let (control, charter) = (&self.session.state().control, &self.parts.charter);
+        let (trained, schedule) = (control.scheduled_tokens(), charter.schedule_tokens(control));
+        // Each step costs a round, and a table with little noise would go on gaining a little for as many again.
+        let is_overdue = charter.manifest.method.sums_gradients() && trained >= schedule + schedule / 2;
         if charter.features.early_stopping
             && control.changed_end().is_none()
-            && control.scheduled_tokens() >= charter.schedule_tokens(control)
-            && self.validating.plateau.is_reached()
+            && trained >= schedule
+            && (self.validating.plateau.is_reached() || is_overdue)
         {
             let best = height_of(&self.validating.record.best);
             self.session.declare_convergence(self.now(), best);

@@ -14,9 +14,10 @@ use driftless_runtime::store::Folder;
 /// Prints the end and the speedup of a session of the data `folder`, and stores the details.
 pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, output: Output) {
     let (Outlook { speedup, mut details }, own) = (outlook, folder.session(manifest.id()));
-    if let Some(end) = manifest.stop_at.filter(|_| own.stays_online()) {
+    let unit = if manifest.model.is_external() { "samples" } else { manifest.unit() };
+    if let Some(end) = manifest.stop_at.filter(|_| own.stays_online() && !manifest.method.is_exact()) {
         details.push(format!(
-            "note: the session ends with its learning rate schedule, after {end} tokens, and this peer then stays online. \
+            "note: the session ends with its learning rate schedule, after {end} {unit}, and this peer then stays online. \
              `driftless change --end` moves the end, and a session created with --forever has none"
         ));
     }
@@ -27,7 +28,6 @@ pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, outp
     details.extend(needs_all.then(|| format!("note: {}", dependence(manifest, voters, true))));
     outlook::keep_details(&own, &details, output);
 
-    let unit = if manifest.model.is_external() { "samples" } else { manifest.unit() };
     let end = match manifest.stop_at {
         Some(tokens) if manifest.features().pooled_epochs.is_some() => {
             format!("ends after {} {unit}, or more or fewer once the sites' rows are known", count(tokens))
