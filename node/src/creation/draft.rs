@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use driftless_compute::Data;
 use driftless_presets::TermsError;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Manifest, Origin, SignedManifest};
@@ -24,6 +25,8 @@ pub(super) struct Draft {
     pub around: Option<Circumstances>,
     /// The bytes of memory for a table, which the planner does not know of.
     pub dataset_memory: u64,
+    /// The creator's private table, as it will be trained on.
+    pub own_rows: Option<Data>,
     pub outlook: Outlook,
     files: SessionFiles,
     /// A state with the initial parameters, unless they follow from the seed.
@@ -55,6 +58,7 @@ impl Draft {
             has_default_end: false,
             around: None,
             dataset_memory: 0,
+            own_rows: None,
             outlook: Outlook::default(),
             files,
             imported,

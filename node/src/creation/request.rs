@@ -75,6 +75,8 @@ pub(crate) struct Created {
     pub around: Option<Circumstances>,
     /// The bytes of memory for a new table, which the planner does not know of.
     pub dataset_memory: u64,
+    /// The creator's private table, as it will be trained on.
+    pub own_rows: Option<driftless_compute::Data>,
     pub outlook: Outlook,
 }
 
@@ -174,6 +176,7 @@ impl Request {
             has_default_end: draft.has_default_end,
             around: draft.around,
             dataset_memory: draft.dataset_memory,
+            own_rows: draft.own_rows.take(),
             outlook: std::mem::take(&mut draft.outlook),
             session: draft.sign(creator.signer)?,
             budget,

@@ -30,6 +30,8 @@ const PERSONAL: [&str; 15] = [
     "passport",
     "iban",
 ];
+const PLACES: [&str; 8] =
+    ["clinic", "hospital", "site", "ward", "centre", "center", "department", "facility"];
 const IDENTIFIERS: [&str; 4] = ["id", "identifier", "nr", "name"];
 const CODES: [&str; 9] = ["code", "zip", "zipcode", "postcode", "postal", "plz", "icd", "cpt", "snomed"];
 
@@ -73,6 +75,11 @@ pub(super) fn is_identifier(name: &str) -> bool {
     // The others are what a row index without a name is called.
     let is_index = matches!(name, "index" | "column 1" | "Unnamed: 0");
     is_index || words(name).last().is_some_and(|last| IDENTIFIERS.contains(&last.as_str()))
+}
+
+/// Whether the name says that each value is a place where many people are treated.
+pub(super) fn is_place(name: &str) -> bool {
+    identifies(name, PLACES.iter())
 }
 
 /// Whether the name says that the values are codes, whose order means nothing.

@@ -27,7 +27,9 @@ pub(super) fn find(
         (free.clone().filter(|at| names::is_subject(&all[*at])).collect(), true);
     if named.is_empty() {
         let identifies = |at: &usize| {
-            names::is_personal(&all[*at]) || names::is_identifier(&all[*at]) && !names::is_code(&all[*at])
+            let name = &all[*at];
+            names::is_personal(name)
+                || names::is_identifier(name) && !names::is_code(name) && !names::is_place(name)
         };
         (named, are_subjects) =
             (free.filter(|at| identifies(at) && !roles.ignored.contains(at)).collect(), false);

@@ -100,6 +100,7 @@ fn a_repeating_column_of_people_becomes_the_group_or_the_user_is_asked() {
         assert_eq!(group(&header, [subjects, 3], Some("none")).unwrap(), None, "{name}");
         assert_eq!(group(&header, [400, 3], None).unwrap(), None, "{name}");
     }
+    assert_eq!(group("clinic_name,hospital_id", [26, 30], None).unwrap(), None);
     assert_eq!(group("patient,mrn", [100, 100], None).unwrap(), Some(0));
     assert_eq!(group("patient,mrn", [100, 50], Some("mrn")).unwrap(), Some(1));
     for (header, subjects) in

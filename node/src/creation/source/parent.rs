@@ -157,6 +157,7 @@ impl Parent {
             has_default_end,
             around: None,
             dataset_memory: 0,
+            own_rows: None,
             outlook: Default::default(),
         })
     }

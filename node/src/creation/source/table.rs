@@ -94,7 +94,7 @@ impl TableModel {
         let config = SessionConfig { stop_at, data, ..request.config(preset, creator.signer.key())? };
         let dataset_memory = reader.memory(samples + validated);
         let mut draft = draft_with(config, reader.schema, rows, seed)?;
-        draft.dataset_memory = dataset_memory;
+        (draft.dataset_memory, draft.own_rows) = (dataset_memory, private.then_some(opened));
         draft.manifest.check().map_err(TermsError::from)?;
         draft.manifest = settings::decide(draft.manifest, &requested).manifest;
         if request.epochs.is_some() {

@@ -106,6 +106,8 @@ struct Inner {
     /// The STUN server's latest answer, and the task that keeps its port if that is needed.
     nat: Mutex<(Nat, tokio::task::JoinSet<()>)>,
     lasting: Arc<Lasting>,
+    /// The rows that were read to create a session, until it is opened.
+    read_rows: Mutex<Option<(Hash, driftless_compute::Data)>>,
 }
 
 /// What a node keeps while it is offline.
@@ -185,6 +187,7 @@ impl Node {
                 forwarding,
                 nat,
                 lasting,
+                read_rows: Mutex::default(),
             };
             Ok(Node { inner: Arc::new(inner) })
         })

@@ -1,6 +1,6 @@
 //! Who trains in a session: the built-in engine, a script in another process, or nobody.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use driftless_compute::Data;
 use driftless_external_trainer::{Batches, Description, ScriptEngine, ScriptPort};
@@ -38,15 +38,26 @@ pub(super) struct Trainer {
 pub(super) type StartTrainer = Box<dyn FnOnce(&Prepared, Sender<Input>) -> Result<Trainer, NodeError> + Send>;
 
 impl Node {
+    /// Spares [`open`](Self::open) another pass over the table of a session that was just created.
+    pub fn keep_rows(&self, session: Hash, rows: Data) {
+        *self.inner.read_rows.lock().unwrap_or_else(PoisonError::into_inner) = Some((session, rows));
+    }
+
     /// Starts a session of this folder with the built-in engine. If its model is external, it waits for a script instead.
     pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
         let (compute, contributes, key) = (options.compute.clone(), options.contribute, self.key());
+        let kept = self
+            .inner
+            .read_rows
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|(of, _)| *of == session);
         let start = move |prepared: &Prepared, answers| match prepared.charter.manifest.model.is_external() {
             true if contributes => script(prepared, &compute, answers),
             true => Ok(Trainer::default()),
             false if !contributes && prepared.folder.has_no_data() => Ok(Trainer::default()),
             false if prepared.charter.manifest.method.is_exact() => exact(prepared, key, answers),
-            false => built_in(prepared, &compute, contributes, answers),
+            false => built_in(prepared, kept.map(|(_, rows)| rows), &compute, contributes, answers),
         };
         self.run(session, options, Box::new(start)).await
     }
@@ -83,12 +94,12 @@ fn started(
     Ok(Trainer { worker: Some(worker), rows: Some(rows), ..Trainer::default() })
 }
 
-/// The dataset of a built-in model.
-fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeError> {
+/// The dataset of a built-in model, whose `rows` may have been read already.
+fn dataset(prepared: &Prepared, rows: Option<Data>) -> Result<(Data, Vec<std::path::PathBuf>), NodeError> {
     let (charter, reader): (&Charter, _) = (&prepared.charter, prepared.store.reader());
     let files = folder::data_paths(charter, &reader)?;
     let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
-    let data = data_in(&prepared.folder, charter, &files, tokenizer.as_deref())?;
+    let data = rows.map_or_else(|| data_in(&prepared.folder, charter, &files, tokenizer.as_deref()), Ok)?;
     // With a tokenizer, only the session's own cache of tokens stays mapped.
     if charter.manifest.data.is_private() && charter.manifest.model.is_of_texts() && tokenizer.is_none() {
         let scratch = prepared.folder.path().join("text-copies");
@@ -100,12 +111,13 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
 
 fn built_in(
     prepared: &Prepared,
+    rows: Option<Data>,
     compute: &Compute,
     trains: bool,
     answers: Sender<Input>,
 ) -> Result<Trainer, NodeError> {
     let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
-    let (data, files) = dataset(prepared)?;
+    let (data, files) = dataset(prepared, rows)?;
     let validator = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
         (Data::Rows(table), Some(schema)) => {
             let validator =
@@ -167,7 +179,7 @@ fn script(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Res
     [description.withholds_gradients, description.withholds_statistics] =
         [Disclosure::Gradients, Disclosure::Statistics].map(|kind| prepared.site.withholds(kind));
     description.memory = Budget::of(charter.session).for_script(manifest);
-    let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared)).transpose()?;
+    let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared, None)).transpose()?;
     let (batches, rows) = match data {
         Some((Data::Texts(corpus), _)) => {
             let rows = corpus.samples();

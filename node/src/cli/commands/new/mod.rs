@@ -70,7 +70,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let host = Host::start(&typed, &config, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
-    let Created { session: created, budget, has_default_end, dataset_memory, mut outlook, .. } =
+    let Created { session: created, budget, has_default_end, dataset_memory, own_rows, mut outlook, .. } =
         create(options, &request, folder, scratch.path(), output)?;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
@@ -119,6 +119,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         own.stay_online()?;
     }
     introduction::print(folder, &manifest, outlook, output);
+    if let (Host::Own(foreground), Some(rows)) = (&host, own_rows) {
+        foreground.node().keep_rows(manifest.id(), rows);
+    }
     start(host, &own, &manifest, &request, output).await
 }
 
