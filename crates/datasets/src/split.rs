@@ -41,7 +41,9 @@ pub fn split(
         rows.profile.check_groups(path)?;
     }
     let group = |at: usize| rows.group(at);
-    let are_apart = repeats == Repeats::Apart || has_few_combinations(&rows, dialect);
+    let are_apart = repeats == Repeats::Apart
+        || has_few_combinations(&rows, dialect)
+        || dialect == Dialect::Strict && has_mixed_labels(&rows);
     let (mut seen, mut bytes, mut inputs) = (HashMap::new(), Vec::new(), Vec::new());
     let mut hash = |at: usize| {
         if let Some(group) = group(at) {
@@ -120,11 +122,6 @@ pub(crate) fn check_groups(path: &Path, schema: &Schema, ungrouped: u64) -> Resu
 /// combinations out of the training set.
 fn has_few_combinations(rows: &Encoded, dialect: Dialect) -> bool {
     let (count, mut buffer) = (rows.labels.len(), Vec::new());
-    let key = |values: &[f32]| {
-        values.iter().fold(0_u64, |key, value| {
-            (key.rotate_left(31) ^ u64::from(bits(*value))).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        })
-    };
     let counts = |mut keys: Vec<u64>| {
         keys.sort_unstable();
         keys.chunk_by(u64::eq).map(|equal| equal.len() as f64).collect::<Vec<_>>()
@@ -148,4 +145,22 @@ fn has_few_combinations(rows: &Encoded, dialect: Dialect) -> bool {
     }
     chance * counts((0..count).map(|at| key(compared(rows, at, dialect, &mut buffer))).collect()).len() as f64
         >= 0.5
+}
+
+/// Whether equal inputs often have different labels, which shows that they are no copies. If the rows with one label were held out
+/// together, training would see only the others, and the better a model fitted, the worse it would validate.
+fn has_mixed_labels(rows: &Encoded) -> bool {
+    let mut keyed: Vec<(u64, u32)> =
+        rows.labels.iter().enumerate().map(|(at, label)| (key(rows.row(at)), *label)).collect();
+    keyed.sort_unstable();
+    let is_mixed = |equal: &&[(u64, u32)]| equal[0].1 != equal[equal.len() - 1].1;
+    let mixed: usize = keyed.chunk_by(|one, next| one.0 == next.0).filter(is_mixed).map(<[_]>::len).sum();
+    mixed as u64 * ONE_IN > keyed.len() as u64
+}
+
+/// A quick hash, to count equal values.
+fn key(values: &[f32]) -> u64 {
+    values.iter().fold(0, |key: u64, value| {
+        (key.rotate_left(31) ^ u64::from(bits(*value))).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    })
 }

@@ -70,6 +70,16 @@ fn a_table_of_few_combinations_keeps_all_of_them_for_training() {
 }
 
 #[test]
+fn equal_inputs_with_both_labels_are_split_row_by_row() {
+    // The first column decides the others, so there are far fewer combinations than the columns allow.
+    let row = |at| format!("{}.5,{}.5,{}.5,{}", at % 100, at % 10, at % 20, ["no", "yes"][at / 100 % 2]);
+    let table = lines("dose,stage,floor,label", 2000, row);
+    let [training, validation] = sides(&table, &infer(&table, &private()).unwrap().0.schema);
+    // Of 100 doses with 20 rows each, 100 (1 - 0.9^20) = 88 are expected in a random tenth.
+    assert!(training.len() == 100 && validation.len() > 75, "{}", validation.len());
+}
+
+#[test]
 fn the_subjects_in_a_part_of_the_validation_rows_are_counted_exactly() {
     // The subjects have from 1 to 99 rows, and each has a height of its own.
     let table = lines("patient,height,age,label", 2500, |at| format!("P{0},{0}.5,{1}", at.isqrt(), rest(at)));
