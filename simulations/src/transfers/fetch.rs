@@ -13,6 +13,8 @@ use crate::world::World;
 const NO_SOURCE: Span = Span::millis(50);
 /// After this long `network` first judges a source's rate.
 const SPEED_CHECK: Span = Span::seconds(12);
+/// For this long `network` lets a push continue when the same blob is fetched.
+const GRACE: Span = Span::seconds(3);
 
 impl World {
     /// Fetches a blob from one of its sources, unless it is here already.
@@ -25,6 +27,10 @@ impl World {
         if self.transfers.coming.contains(&(peer, life, root)) {
             let awaited = Awaited { length, sources: sources.to_vec() };
             self.transfers.awaited.insert((peer, life, root), awaited);
+            if self.slow_transfer(peer, root).is_some_and(|transfer| transfer.push.is_some()) {
+                let sources = sources.to_vec();
+                self.schedule(self.now + GRACE, Scheduled::Slow { peer, life, root, length, sources });
+            }
             return;
         }
         let Some(from) = self.source(peer, &root, sources) else {
@@ -46,27 +52,30 @@ impl World {
         }
     }
 
-    /// Restarts a fetch from a slow link at a faster source, if there is one. `network` does more: it
+    /// Restarts a fetch that waits for a slow link at a faster source, as soon as there is one. `network` does more: it
     /// keeps the data received so far, and also leaves a source that is only slow because it is busy.
-    pub(crate) fn leave_slow_source(
-        &mut self,
-        peer: usize,
-        root: Hash,
-        length: u64,
-        mut sources: Vec<PeerKey>,
-    ) {
-        let is_it = |transfer: &Transfer| (transfer.to, transfer.root, transfer.push) == (peer, root, None);
-        let crawls = self
-            .transfers
-            .flows
-            .of(peer)
-            .any(|carried| is_it(&carried.transfer) && self.is_slow(carried.transfer.from));
-        sources.retain(|key| self.holder(peer, key, &root).is_some_and(|from| !self.is_slow(from)));
-        if crawls && !sources.is_empty() {
-            self.transfers.awaited.remove(&(peer, self.peers[peer].life, root));
-            self.stop(peer, is_it);
-            self.fetch(peer, root, length, &sources);
+    pub(crate) fn leave_slow_source(&mut self, peer: usize, root: Hash, length: u64, sources: Vec<PeerKey>) {
+        let Some(Transfer { from, life, push, .. }) = self.slow_transfer(peer, root) else { return };
+        let is_fast = |key: &PeerKey| self.holder(peer, key, &root).is_some_and(|from| !self.is_slow(from));
+        let faster: Vec<PeerKey> = sources.iter().copied().filter(is_fast).collect();
+        if faster.is_empty() {
+            return self
+                .schedule(self.now + SPEED_CHECK, Scheduled::Slow { peer, life, root, length, sources });
         }
+        self.transfers.awaited.remove(&(peer, life, root));
+        self.stop(push.map_or(peer, |_| from), |transfer| (transfer.to, transfer.root) == (peer, root));
+        if let Some(push) = push {
+            self.schedule(self.now, Scheduled::Pushed { push, to: peer, late: false });
+        }
+        self.fetch(peer, root, length, &faster);
+    }
+
+    /// The fetch or the push that brings a blob to `peer`, if its sender has a slow link.
+    fn slow_transfer(&self, peer: usize, root: Hash) -> Option<Transfer> {
+        let owners = (0..self.peers.len()).filter(|owner| *owner == peer || self.is_slow(*owner));
+        let mut transfers =
+            owners.flat_map(|owner| self.transfers.flows.of(owner)).map(|carried| carried.transfer);
+        transfers.find(|transfer| (transfer.to, transfer.root) == (peer, root) && self.is_slow(transfer.from))
     }
 
     /// The first source that has the blob and is not busy. If all are busy, `network` asks again and again;

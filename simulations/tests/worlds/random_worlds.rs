@@ -100,6 +100,26 @@ fn a_joiner_that_disconnects_before_its_admission_is_not_waited_for() {
     assert_eq!(try_out(&Draw::new(700_300_087)), Ok(()));
 }
 
+#[test]
+fn a_member_that_cannot_rebuild_its_state_is_not_waited_for() {
+    assert_eq!(try_out(&Draw::new(920_002_067)), Ok(()));
+}
+
+#[test]
+fn a_voter_that_has_missed_a_members_departure_follows_the_others() {
+    assert_eq!(try_out(&Draw::new(950_000_317)), Ok(()));
+}
+
+#[test]
+fn a_slow_push_does_not_hold_up_a_blob_that_others_have() {
+    assert_eq!(try_out(&Draw::new(900_005_799)), Ok(()));
+}
+
+#[test]
+fn members_that_skip_a_round_and_contribute_after_all_do_not_refuse_its_closing() {
+    assert_eq!(try_out(&Draw::new(900_005_399)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {

@@ -7,11 +7,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use driftless_protocol::Hash;
+use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 struct Turn {
     begun: Instant,
+    /// The peer whose push began this download.
+    pusher: Option<PeerKey>,
     lock: Arc<tokio::sync::Mutex<()>>,
     /// Asks a push to yield.
     yield_now: Notify,
@@ -43,22 +45,24 @@ impl Claims {
         self.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn turn(self: &Arc<Self>, root: Hash) -> Claim {
-        let new = || Arc::new(Turn { begun: Instant::now(), lock: Arc::default(), yield_now: Notify::new() });
+    fn turn(self: &Arc<Self>, root: Hash, pusher: Option<PeerKey>) -> Claim {
+        let new = || {
+            Arc::new(Turn { begun: Instant::now(), pusher, lock: Arc::default(), yield_now: Notify::new() })
+        };
         let turn = self.lock().entry(root).or_insert_with(new).clone();
         Claim { claims: self.clone(), root, turn, guard: None }
     }
 
-    /// Claims `root` unless it is already being downloaded.
-    pub(crate) fn try_claim(self: &Arc<Self>, root: Hash) -> Option<Claim> {
-        let mut claim = self.turn(root);
+    /// Claims `root` for a push, unless it is already being downloaded.
+    pub(crate) fn try_claim(self: &Arc<Self>, root: Hash, pusher: PeerKey) -> Option<Claim> {
+        let mut claim = self.turn(root, Some(pusher));
         claim.guard = Some(claim.turn.lock.clone().try_lock_owned().ok()?);
         Some(claim)
     }
 
     /// Claims `root`, waiting for other downloads of it. A push must yield after its grace period.
     pub(crate) async fn claim(self: &Arc<Self>, root: Hash) -> Claim {
-        let mut claim = self.turn(root);
+        let mut claim = self.turn(root, None);
         let waiting = claim.turn.lock.clone().lock_owned();
         tokio::pin!(waiting);
         let grace = self.grace.max(claim.turn.begun.elapsed() / 2);
@@ -74,6 +78,11 @@ impl Claims {
 }
 
 impl Claim {
+    /// The peer whose push of this blob came before, if any.
+    pub(crate) fn pusher(&self) -> Option<PeerKey> {
+        self.turn.pusher
+    }
+
     /// Returns when a fetch asks this download to yield.
     pub(crate) async fn asked_to_yield(&self) {
         self.turn.yield_now.notified().await;
@@ -98,16 +107,16 @@ mod tests {
     #[tokio::test]
     async fn a_fetch_makes_a_push_yield_and_no_claim_is_leaked() {
         let claims = Arc::new(Claims::new(Duration::from_millis(1)));
-        let root = Hash([1; 32]);
-        let push = claims.try_claim(root).unwrap();
-        assert!(claims.try_claim(root).is_none());
+        let (root, peer) = (Hash([1; 32]), PeerKey([2; 32]));
+        let push = claims.try_claim(root, peer).unwrap();
+        assert!(claims.try_claim(root, peer).is_none());
         let fetch = tokio::spawn({
             let claims = claims.clone();
             async move { claims.claim(root).await }
         });
         push.asked_to_yield().await;
         drop(push);
-        drop(fetch.await.unwrap());
+        assert_eq!(fetch.await.unwrap().pusher(), Some(peer));
         assert!(claims.lock().is_empty());
     }
 }

@@ -122,7 +122,9 @@ impl DataPlane {
         if length == 0 {
             return inner.fetch_empty(root).await;
         }
-        let _claim = inner.claims.claim(root).await;
+        let claim = inner.claims.claim(root).await;
+        // A peer whose push did not arrive in time would serve no faster.
+        sources.sort_by_key(|source| Some(source.peer) == claim.pusher());
         // Never closed: an error cannot come.
         let _permit = inner.fetching.acquire().await;
         if inner.held(root, length).await? {

@@ -168,7 +168,7 @@ async fn answer_push(
     let Some(_peer_permit) = inner.peers.get(&peer).permit(Asks::Push) else {
         return reply(send, Reply::Busy).await;
     };
-    let Some(claim) = inner.claims.try_claim(root) else { return reply(send, Reply::Busy).await };
+    let Some(claim) = inner.claims.try_claim(root, peer) else { return reply(send, Reply::Busy).await };
     let receiving = receive_push(inner, root, len, send, recv);
     let received = tokio::select! {
         received = receiving => received,

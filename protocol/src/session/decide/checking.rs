@@ -62,7 +62,8 @@ impl Decide {
     ) -> Option<Proposed> {
         let Some(closings) = collect.to_compare(now, cx, &proposed.block) else { return Some(proposed) };
         let objects = collect.slots.objects(now, cx.ground(), &closings);
-        if objects || collect.slots.omitted(now, &closings).is_some() {
+        let is_backed = || self.voting.consensus.is_backed(proposed.block.hash());
+        if objects || collect.slots.omitted(now, &closings, is_backed).is_some() {
             // Not before this voter's own deadline; the attempt's timeout votes nil meanwhile.
             return Some(proposed);
         }

@@ -90,6 +90,11 @@ impl Session {
         follow.ciphers.send_circle(cx, to);
         restart.ask_again(cx);
         let voters = cx.other_voters();
+        // Without a state, this peer cannot train, and may not know that it has been admitted.
+        if restart.repair.needs_others() {
+            let slot = cx.state.control.next_slot();
+            cx.send(voters.clone(), Message::DropOut { slot });
+        }
         decide.elections.announce_presence(cx, restart.readiness(), voters);
         if cx.adopted_reset().is_some() {
             let all = cx.connected.iter().copied().collect();

@@ -132,8 +132,8 @@ pub enum Message {
     Circle(Signed<Circle>),
     /// A site applies for the roster of a round of secure aggregation (rules 6).
     RoundKey(Signed<RoundKey>),
-    /// The sender takes no further part in a round of secure aggregation, or is paused. No slot waits for it until its next
-    /// announcement.
+    /// The sender takes no further part in a round of secure aggregation, is paused, or has no state. No slot waits for it
+    /// until its next announcement.
     DropOut {
         /// The next slot of stream 0 to close.
         slot: Slot,

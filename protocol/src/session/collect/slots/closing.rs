@@ -157,22 +157,28 @@ impl Slots {
 
     /// The member that a proposal unfairly omits, if any: before this voter's own deadline it leaves out
     /// a valid contribution whose blob this voter holds, or it closes a slot before the selected members
-    /// had time to contribute.
-    pub(crate) fn omitted(&self, now: Time, closings: &[&Closing]) -> Option<PeerKey> {
+    /// had time to contribute. If it `is_backed` by an honest voter, that one may know of an absence which this one has missed.
+    pub(crate) fn omitted(
+        &self,
+        now: Time,
+        closings: &[&Closing],
+        is_backed: impl Fn() -> bool,
+    ) -> Option<PeerKey> {
         closings.iter().find_map(|closing| {
             let open = self.open.get(&closing.slot)?;
             if self.is_late(now, closing.slot, open) {
                 return None;
             }
-            let too_soon = !open.older && now < self.earliest(closing.slot, open);
+            let too_soon = !open.older && now < self.earliest(closing.slot, open) && !is_backed();
             let left_out = |key: &&PeerKey| match open.entries.get(key) {
                 Some(entry) => {
                     let listed = |counted: &Counted| counted.signature == entry.counted.signature;
                     entry.held && entry.rejected.is_none() && !closing.counted.iter().any(listed)
                 }
-                None => too_soon && !open.is_excused(key),
+                None => too_soon,
             };
-            open.drawn.iter().filter(|key| !open.late.contains(key)).find(left_out).copied()
+            // A proposer need not wait for an excused member, whose contribution may arrive all the same.
+            open.drawn.iter().filter(|key| !open.is_excused(key)).find(left_out).copied()
         })
     }
 

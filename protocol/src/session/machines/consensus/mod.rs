@@ -227,6 +227,14 @@ impl Consensus {
         self.instance.as_ref().map_or(0, Instance::attempt)
     }
 
+    /// Whether a block has prevotes in this attempt from a voter besides its proposer, and from more than may be faulty.
+    pub(crate) fn is_backed(&self, block: Hash) -> bool {
+        self.instance.as_ref().is_some_and(|instance| {
+            let spare = instance.seats.keys.len() - instance.seats.needed();
+            instance.tally.prevotes(instance.attempt(), block).len() > spare.max(1)
+        })
+    }
+
     /// Whether the height's timers run, or ran until it was decided.
     pub(crate) fn is_entered(&self) -> bool {
         self.instance.as_ref().is_some_and(|instance| instance.entered)
