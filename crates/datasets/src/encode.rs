@@ -79,7 +79,14 @@ pub fn read(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Enc
         groups.extend(has_groups.then_some(row.group));
         if values.len() as u64 > MAX_VALUES { Err(TableError::too_large(first)) } else { Ok(()) }
     })?;
-    Ok(Encoded { values, labels, times, groups, inputs: Inputs::of(schema, reading.is_exact), profile })
+    Ok(Encoded {
+        values,
+        labels,
+        times,
+        groups,
+        inputs: Inputs::of(schema, reading.dialect, reading.is_exact),
+        profile,
+    })
 }
 
 /// The first 64 bits of a hash.
@@ -141,7 +148,7 @@ impl<'s> Encoder<'s> {
             marks,
             categories: categories.collect(),
             classes,
-            inputs: Inputs::of(schema, sheet.is_exact),
+            inputs: Inputs::of(schema, sheet.dialect, sheet.is_exact),
         })
     }
 

@@ -95,7 +95,7 @@ pub use describe::{Described, LeftOut, Scaling, SchemaOptions, describe};
 pub use disclosure::{MIN_RECORDS, Records};
 pub use encode::{Encoded, Encoder, read};
 pub use error::{CellError, Place, TableError};
-pub use inputs::LIMIT;
+pub use inputs::{LIMIT, input_limit};
 pub use onnx::{Layer, onnx, output_name};
 pub use profile::{Profile, column_values};
 pub use reading::{Dialect, Reading};

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::manifest::Manifest;
+use serde::{Deserialize, Serialize};
 
 use crate::decoding::TextEncoding;
 use crate::spelling::key;
 
 /// How cells are interpreted. A session keeps the dialect of its rules, so that its samples never change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Dialect {
     /// Sessions under rules 5.
     Rules5,

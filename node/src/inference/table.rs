@@ -36,11 +36,11 @@ pub(crate) struct TrainedTable {
     pub model: Model,
     pub schema: Schema,
     pub class_shares: Option<Vec<f32>>,
-    /// Whether it is an exact fit, and whether it reads cells as under rules 5.
+    /// Whether it is an exact fit.
     #[serde(default)]
     exact: bool,
-    #[serde(default)]
-    old_table_reading: bool,
+    #[serde(default = "dialect_of_older_exports")]
+    dialect: Dialect,
     #[serde(skip)]
     pub name: String,
     #[serde(skip)]
@@ -50,9 +50,13 @@ pub(crate) struct TrainedTable {
     pub fit: Option<Fit>,
     /// That folder, and how the site read its training files.
     #[serde(skip)]
-    session: Option<(Inputs, Dialect, TableSettings)>,
+    session: Option<(Inputs, TableSettings)>,
     #[serde(skip)]
     export: Vec<PathBuf>,
+}
+
+fn dialect_of_older_exports() -> Dialect {
+    Dialect::Rules6
 }
 
 impl TrainedTable {
@@ -80,7 +84,6 @@ impl TrainedTable {
                 )
             }
         };
-        let dialect = Reading::of(manifest, None).dialect;
         Ok(TrainedTable {
             height: state.control.height,
             digest: state.digest(),
@@ -88,15 +91,11 @@ impl TrainedTable {
             schema: schema.clone(),
             class_shares: manifest.class_shares.clone(),
             exact: fit.is_some(),
-            old_table_reading: dialect == Dialect::Rules5,
+            dialect: Reading::of(manifest, None).dialect,
             name: manifest.name.clone(),
             parameters,
             fit,
-            session: Some((
-                files::session_inputs(&offline.folder),
-                dialect,
-                TableSettings::read(&offline.folder)?,
-            )),
+            session: Some((files::session_inputs(&offline.folder), TableSettings::read(&offline.folder)?)),
             export: Vec::new(),
         })
     }
@@ -135,9 +134,7 @@ impl TrainedTable {
 
     /// How the model's cells are read, with a site's `settings`.
     pub(crate) fn reading(&self, settings: &TableSettings) -> Reading {
-        let usual = if self.old_table_reading { Dialect::Rules5 } else { Dialect::Strict };
-        let dialect = self.session.as_ref().map_or(usual, |(_, dialect, _)| *dialect);
-        Reading { dialect, is_exact: self.exact, ..settings.reading() }
+        Reading { dialect: self.dialect, is_exact: self.exact, ..settings.reading() }
     }
 
     pub(crate) fn predictor(

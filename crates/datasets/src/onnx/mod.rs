@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use prost::Message;
 
-use crate::inputs::limit;
+use crate::inputs::{bounds, input_limit};
 use crate::reading::Reading;
 use crate::spelling::key;
 use format::{
@@ -171,14 +171,15 @@ impl Writer<'_> {
 
     /// The standardized value and the bins of a numeric column, which are all zero for a missing value.
     fn scaled(&mut self, input: &str, kind: &Kind) -> String {
-        let whole = kind.scale().map(|scale| (scale, limit(self.reading.is_exact), 0.0));
-        let parts: Vec<(Scale, f32, f32)> =
-            whole.into_iter().chain(kind.ramps().map(|(bin, offset)| (bin, 1.0, offset))).collect();
+        let limit = input_limit(self.schema, self.reading.dialect, self.reading.is_exact);
+        let whole = kind.scale().map(|scale| (scale, bounds(kind, limit), 0.0));
+        let parts: Vec<(Scale, [f32; 2], f32)> =
+            whole.into_iter().chain(kind.ramps().map(|(bin, offset)| (bin, [-1.0, 1.0], offset))).collect();
         let mut last = input.to_owned();
         for (step, operation) in ["Sub", "Div", "Max", "Min", "Add"].into_iter().enumerate() {
             let operands = parts
                 .iter()
-                .map(|(scale, limit, offset)| [scale.middle, scale.spread, -limit, *limit, *offset][step]);
+                .map(|(scale, [low, high], offset)| [scale.middle, scale.spread, *low, *high, *offset][step]);
             let operand = self.floats(&[1, parts.len()], operands.collect());
             last = self.node(operation, &[&last, &operand], Vec::new());
         }

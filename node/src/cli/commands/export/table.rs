@@ -1,7 +1,7 @@
 //! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
 use driftless_compute::Data;
-use driftless_datasets::{Dialect, LIMIT, Layer, MIN_RECORDS, onnx, output_name};
+use driftless_datasets::{LIMIT, Layer, MIN_RECORDS, Reading, input_limit, onnx, output_name};
 use driftless_protocol::agreed::manifest::Schema;
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
         "session": session, "height": height, "digest": digest,
         "model": model.model, "schema": model.schema, "held_out": quality, "class_shares": class_shares,
         "pooled": pooled, "coefficients": equations, "fit": fit, "exact": reading.is_exact,
-        "old_table_reading": reading.dialect == Dialect::Rules5,
+        "dialect": reading.dialect,
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
     let facts = match fit {
@@ -88,7 +88,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     };
     let sections = [
         Some(model_card::opening(offline, &facts, fit.map(|fit| fit.rows))?),
-        Some(columns(&model.schema, fit.is_some())),
+        Some(columns(&model.schema, &reading)),
         pooled.map(|pooled| pooled.section(height, &schema.label.name, &schema.label.holds)),
         lines.map(|lines| own_metrics(offline, &lines)),
         fit.map(estimates).or(equations.map(|equations| coefficients::section(&schema, &equations))),
@@ -168,8 +168,10 @@ fn model_type(schema: &Schema, layers: &[Layer]) -> String {
 }
 
 /// The manifest does not say where a schema's numbers are from, so they are never called means.
-fn columns(schema: &Schema, is_exact: bool) -> String {
-    let limit = if is_exact { String::new() } else { format!(", and limited to ±{LIMIT}") };
+fn columns(schema: &Schema, reading: &Reading) -> String {
+    let limit = input_limit(schema, reading.dialect, reading.is_exact);
+    let further = if limit < LIMIT { ", or to its outermost bins if those reach further" } else { "" };
+    let limit = if reading.is_exact { String::new() } else { format!(", and limited to ±{limit}{further}") };
     format!(
         "\n## Columns\n\n```\n{}\n```\n\nA numeric input is standardized as (value - centre) / scale{limit}. These \
          constants do not describe the cohort: they may be rounded, from one site, set by hand, or quantiles with noise.\n",
