@@ -25,7 +25,7 @@ def test_the_fixed_seeds_draw_what_no_other_test_has():
     assert [machine.router for machine in relayed.machines].count("carrier") >= 2
     assert any(mishap.name == "relay" and mishap.choice < 0.5 for mishap in relayed.mishaps)
     assert any(mishap.name == "outage" and mishap.node > 0 for mishap in direct.mishaps)
-    assert [relayed.drill, direct.drill] == DRILLS
+    assert [direct.drill, relayed.drill] == DRILLS
 
 
 def test_two_nodes_run_for_the_whole_hour():

@@ -7,6 +7,7 @@ A module uses only those below it:
     of_owners   the mishaps in which the owner changes the session
     of_machines the mishaps of processes, disks and links
     drills      a lost quorum, and a start from an old copy of a folder
+    exact       the end of an exact fit
     checks      what must hold afterwards
     usage       memory, descriptors and disk space over time
     session     the nodes of one session, and the commands of its owner

@@ -25,7 +25,7 @@ ENGINE = "--threads=1 --device=cpu"
 
 @dataclass(frozen=True)
 class Kind:
-    # The flags of `new`, in which {keys} stands for the first two nodes.
+    # The flags of `new`, in which {keys} stands for the first two nodes, and {sites} for the number that train.
     flags: str
     # The flags of each site's `new` or `join`.
     site_flags: str = ""
@@ -47,12 +47,16 @@ class Kind:
         return "--stop-at" not in self.flags
 
     @property
+    def is_exact(self) -> bool:
+        return "--model=linear" in self.flags
+
+    @property
     def is_private(self) -> bool:
         return "--private" in self.flags
 
     @property
     def requires_rows(self) -> bool:
-        return self.is_private and "--period=5" in self.flags and not self.has_budget
+        return self.is_exact or (self.is_private and "--period=5" in self.flags and not self.has_budget)
 
     @property
     def has_own_tables(self) -> bool:
@@ -75,23 +79,29 @@ class Kind:
 KINDS = {
     # After a short absence, a node catches up from a snapshot, which leaves a gap in its chain.
     "text": Kind(ENDLESS_TEXT, also="wreck", step=2, manifest="snapshot_every = 4"),
-    "table": Kind(f"{TABLE} --period=5"),
     "lora": Kind("--data=text.txt --from=base --lora=2 --tokens=1M --learning-rate=0.01 --batch=16", step=2),
     "sites": Kind(f"{SITES} --period=5", also="wreck"),
     "masks": Kind(f"{SITES} --secure-aggregation --period=5", min_nodes=4, step=0.75),
     "script": Kind(SCRIPT, is_script=True, also="script_crash flip", step=1),
     "encoded": Kind(f"{TEXT} --tokens=1M --aggregation=encoded-mean --peers=8", step=2),
+    "named-voters": Kind(f"{ENDLESS_TEXT} --committee=named:{{keys}}", has_elections=False, also="typo", step=2),
     "co2": Kind(f"{ENDLESS_TEXT} --method=co2 --period=5"),
     "ef21": Kind(f"{TABLE} --method=ef21 --period=5 --gamma=0.1", without="rate typo period"),
     "spsa": Kind(f"{TABLE} --method=spsa", without="rate typo period", step=2, manifest="batch_steps = 4"),
     "fedcompass": Kind(f"{SITES} --method=fedcompass --period=20", has_elections=False, without="period"),
     "script-sites": Kind(f"{SCRIPT} {PRIVATE} --period=5", is_script=True, also="script_crash"),
+    "table": Kind(f"{TABLE} --period=5"),
     "budget": Kind(
         f"--data=rows0.csv {PRIVATE} --batch=16 --period=5 --stop-at=30k",
         f"--privacy-budget={EPSILON} --privacy-unit=record",
     ),
+    "exact": Kind(
+        "--data=rows0.csv --private --model=linear --min-sites={sites}",
+        without="leave revoke handover rollback best rate typo period hold",
+        # Its rounds outlast the mishaps.
+        step=4,
+    ),
     "planned-link": Kind(f"{ENDLESS_TEXT} --peer-up={PLANNED_LINK} --peer-down={PLANNED_LINK}", step=2),
-    "named-voters": Kind(f"{ENDLESS_TEXT} --committee=named:{{keys}}", has_elections=False, also="typo", step=2),
     "script-masks": Kind(
         f"{SCRIPT} --private --period=5 --secure-aggregation",
         is_script=True,
@@ -115,7 +125,9 @@ def write_data(kind: Kind, sites: int) -> None:
     write_table("unseen.csv", 200)
     for site in range(sites):
         # About a tenth is held out, and a site reports on that only if it has the required rows.
-        write_table(f"rows{site}.csv", 20 * REQUIRED_ROWS if kind.requires_rows else 1000)
+        usual = 20 * REQUIRED_ROWS if kind.requires_rows else 1000
+        # The number of rows in an exact sum then says which sites it covers.
+        write_table(f"rows{site}.csv", REQUIRED_ROWS << site if kind.is_exact else usual)
     if "--from=base" in kind.flags:
         for words in f"new base {TEXT} --stop-at=2000 {ENGINE} --no-upnp", "export --out=base":
             subprocess.run(["driftless", "--dir=pretraining", *words.split()], check=True)

@@ -25,7 +25,7 @@ OF_A_HOME = ["reboot", "reboot", "lan", "ipv6"]
 # These happen to the node that is the owner at that time.
 OF_THE_OWNER = ["rollback", "best", "rate", "typo", "period", "hold"]
 RESTARTS = {"kill", "stutter", "interrupt", "blackout", "leave"}
-DRILLS = ["lost_quorum", "old_copy"]
+DRILLS = ["old_copy", "lost_quorum"]
 HOUR = 3600
 
 
@@ -191,7 +191,9 @@ def draw_plan(seed: int, seconds: float) -> Plan:
     )
     late = [Mishap(0, "late", len(plan.machines) - 1, round(draw.uniform(0, seconds), 1), 0)] * (draw.random() < 0.5)
     plan = replace(plan, mishaps=(*late, *draw_mishaps(draw, plan, seconds, mean_gap=4)))
-    return vary_homes(homes, plan, seconds)
+    plan = vary_homes(homes, plan, seconds)
+    # An exact fit ends by itself, soon after the mishaps.
+    return replace(plan, somebody_misses_the_end=False, creators_move=None, drill=None) if kind.is_exact else plan
 
 
 def draw_hour(seed: int, seconds: float) -> Plan:

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import checks, drills, of_machines, of_owners, usage
+from . import checks, drills, exact, of_machines, of_owners, usage
 from .node import Object
 from .plan import OF_A_HOME, OF_THE_SURROUNDINGS, Mishap, Plan
 from .session import Session
@@ -38,7 +38,8 @@ async def gather_members(session: Session) -> None:
     late = {mishap.node for mishap in session.plan.mishaps if mishap.name == "late"}
     early = [node for node in session.nodes if node.number not in late]
     await asyncio.gather(*map(session.join, early[1:]))
-    await checks.take_part(early, 1, "before any mishap")
+    if not (late and session.kind.is_exact):
+        await checks.take_part(early, 1, "before any mishap")
     if session.plan.creator_only_votes:
         await session.creator.ask("pause")
         session.creator.only_votes = True
@@ -94,15 +95,7 @@ async def end(session: Session) -> None:
     await creator.expect_exit("the end")
 
 
-async def live(session: Session, seed: int, seconds: float, figures: Object) -> None:
-    await session.create(seed)
-    await gather_members(session)
-    sampled = session.nodes * any(machine.is_watched for machine in session.plan.machines)
-    async with session.tasks:
-        watches = {node.name: session.tasks.create_task(usage.watch(node, seconds)) for node in sampled}
-        for mishap in session.plan.mishaps:
-            session.tasks.create_task(happen(session, mishap))
-    figures["usage"] = {name: watch.result() for name, watch in watches.items()}
+async def go_on_and_end(session: Session, figures: Object) -> None:
     healed = clock()
     await recover(session)
     figures["seconds_to_recover"] = round(clock() - healed)
@@ -122,6 +115,18 @@ async def live(session: Session, seed: int, seconds: float, figures: Object) -> 
     for node in session.nodes:
         await checks.budget_holds(session, node)
         await checks.rows_suffice(session, node)
+
+
+async def live(session: Session, seed: int, seconds: float, figures: Object) -> None:
+    await session.create(seed)
+    await gather_members(session)
+    sampled = session.nodes * any(machine.is_watched for machine in session.plan.machines)
+    async with session.tasks:
+        watches = {node.name: session.tasks.create_task(usage.watch(node, seconds)) for node in sampled}
+        for mishap in session.plan.mishaps:
+            session.tasks.create_task(happen(session, mishap))
+    figures["usage"] = {name: watch.result() for name, watch in watches.items()}
+    await (exact.end(session) if session.kind.is_exact else go_on_and_end(session, figures))
     figures["blocks"] = checks.records_agree(session)
     chains = [[block for block in await node.ask("history") if block["event"] == "height"] for node in session.nodes]
     checks.certificates_are_kept(session.nodes, chains)

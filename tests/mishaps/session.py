@@ -56,7 +56,7 @@ class Session:
             await self.start_relay()
         await self.creator.start(f"new mishaps {await self._flags_of_new(seed)} {self._own_flags(self.creator)}")
         await self.invite_all()
-        if not self.kind.is_script:
+        if not self.kind.is_script and not self.kind.is_exact:
             self.untrained_loss = await self.loss(self.creator, "--height=0")
 
     async def invite_all(self) -> None:
@@ -77,7 +77,8 @@ class Session:
         return Node(number, machine, network.Home(number, router, 0, self.kind.bandwidth))
 
     async def _flags_of_new(self, seed: int) -> str:
-        flags = f"--seed={seed} " + self.kind.flags.format(keys=",".join(node.key for node in self.nodes[:2]))
+        keys = ",".join(node.key for node in self.nodes[:2])
+        flags = f"--seed={seed} " + self.kind.flags.format(keys=keys, sites=len(self.trainers))
         if not self.kind.manifest:
             return flags
         manifest = (await self.creator.ask(f"new mishaps {flags} --print-manifest"))[-1]["manifest"]
