@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from driftless import _opening
-from driftless._device import choose_device, describe_accelerator
+from driftless._device import choose_device, describe_accelerator, named_gpu
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group
 from driftless._member import Member
@@ -17,6 +17,9 @@ from driftless._program import program
 
 if TYPE_CHECKING:
     from driftless._steps import Settings
+
+# The program does not restart a trainer that exits with this code.
+_REFUSAL = 2
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -71,7 +74,7 @@ def _child_parser() -> argparse.ArgumentParser:
     """The commands that the program runs. They are no interface for users."""
     parser = argparse.ArgumentParser(allow_abbrev=False)
     parser.add_argument("command")
-    for name in ("dir", "session", "device", "out", "adapter", "samples", "column", "validation"):
+    for name in ("dir", "session", "device", "gpu", "dtype", "out", "adapter", "samples", "column", "validation"):
         parser.add_argument(f"--{name}")
     for name in ("lora", "base-bits", "context"):
         parser.add_argument(f"--{name}", type=int)
@@ -137,6 +140,8 @@ def _as_child(arguments: argparse.Namespace, _: list[str]) -> None:
     else:
         from driftless import _child
 
+        if arguments.gpu:
+            arguments.device = named_gpu(arguments.gpu)
         if arguments.command == "train":
             return _child.train(arguments, _settings(arguments))
         if arguments.command == "merge":
@@ -169,7 +174,7 @@ def main(words: list[str] | None = None) -> int:
             {"join": _join, "finetune": _finetune}.get(arguments.command, _as_child)(arguments, others)
     except DriftlessError as error:
         print(f"error: {error}", file=sys.stderr)
-        return 1
+        return _REFUSAL if words[:1] == ["train"] else 1
     except KeyboardInterrupt:
         print("stopped; the same command resumes", file=sys.stderr)
     return 0

@@ -95,6 +95,7 @@ class Checkpoint:
     def _write(self, state: dict[str, Any], local: dict[str, torch.Tensor]) -> None:
         temporary = self._path.with_suffix(".tmp")
         try:
+            self._path.parent.mkdir(exist_ok=True)
             if local:
                 _local.store(local, self._path.with_name(_local.LOCAL_FILE))
             with temporary.open("wb") as file:

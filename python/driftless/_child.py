@@ -25,6 +25,7 @@ from driftless._pretrained import Pretrained
 from driftless._steps import Settings
 
 _SPLITS = ("training", "validation")
+_DTYPES = {"f32": torch.float32, "f16": torch.float16, "bf16": torch.bfloat16}
 
 
 def _write_samples(data: Dataset, path: Path) -> None:
@@ -104,6 +105,9 @@ def merge(arguments: argparse.Namespace) -> None:
     """Writes the weights and the configuration of a model with its adapter to the folder `out`."""
     base = Pretrained(arguments.model, runs_code=False)
     model = _adapters.merged(PeftModel.from_pretrained(base.load("auto"), arguments.adapter, torch_device="cpu"))
+    if arguments.dtype:
+        model.config.dtype = _DTYPES[arguments.dtype]
+        model.to(model.config.dtype)
     # The session's own generation settings are there already.
     path = Path(arguments.out, "generation_config.json")
     settings = path.read_bytes()

@@ -10,6 +10,7 @@ import torch
 from driftless._errors import DriftlessError, logger
 
 _BUILDS = "https://pytorch.org/get-started/locally/"
+_OLDEST_PYTORCH = "2.7"
 
 
 def choose_device(name: str | None, has_built_in_engine: bool) -> torch.device:
@@ -30,8 +31,22 @@ def choose_device(name: str | None, has_built_in_engine: bool) -> torch.device:
     return device
 
 
+def named_gpu(name: str) -> str | None:
+    """The device of a GPU in the program's list, or None if PyTorch has no choice."""
+    if torch.cuda.device_count() < 2:
+        return None
+    names = [torch.cuda.get_device_name(index) for index in range(torch.cuda.device_count())]
+    if names.count(name) != 1:
+        raise DriftlessError(
+            f"PyTorch cannot tell which of {names} is {name}; choose it with CUDA_VISIBLE_DEVICES instead of --device"
+        )
+    return f"cuda:{names.index(name)}"
+
+
 def describe_accelerator() -> dict[str, Any] | None:
     """The GPU that `choose_device` would take, as the program asks for it."""
+    if torch.__version__ < _OLDEST_PYTORCH:
+        raise DriftlessError(f"this needs PyTorch {_OLDEST_PYTORCH} or later, and not {torch.__version__}")
     device = torch.accelerator.current_accelerator(check_available=True)
     if device is None:
         return None

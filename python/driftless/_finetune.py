@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import torch
 from peft import LoraConfig, get_peft_model
 
-from driftless import _adapters, _saving
+from driftless import _adapters, _companions, _saving
 from driftless._errors import DriftlessError, logger
 from driftless._memory import Budget
 from driftless._opening import has_built_in_model, options_of, script_folder
@@ -69,6 +69,9 @@ def _samples(
     ):
         base.tokenizer.save_pretrained(folder)
         base.config.save_pretrained(folder)
+        # The tokens do not depend on how the weights are stored.
+        config = Path(folder, "config.json")
+        _companions.write(config, _companions.read(config) | {"quantization_config": None})
         for path in () if is_dated else Path(folder).rglob("*.jinja"):
             path.write_bytes(path.read_bytes().replace(_DATE_CALL.encode(), b"("))
         if not any(Path(folder, name).exists() for name in ("tokenizer.json", "merges.txt")):
@@ -268,7 +271,8 @@ class Trainer:
         self.model.train()
         if description := peer._member.description:
             budget, longest = Budget(self._device, description.get("memory")), max(map(len, self.data.training))
-            self._steps.fit(budget, [self.optimizer], longest - 1, peer.batch_size)
+            self._steps.prepare(description, budget, [self.optimizer], longest - 1)
+            peer._member.obeys_limits = True
         for batch in peer.batches(self.data.training, collate_fn=_batch):
             self.optimizer.param_groups[0]["lr"] = self.peak_rate * _rate(peer.progress)
             peer.step(self._steps.take(batch, [self.optimizer], clip=1.0))

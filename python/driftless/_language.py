@@ -2,10 +2,8 @@
 
 import contextlib
 import functools
-import itertools
 import math
 import os
-from dataclasses import replace
 from typing import Any
 
 import torch
@@ -27,8 +25,6 @@ from driftless._steps import Settings, Steps, adamw
 # The flags of a token: it begins a packed sequence, and the loss does not cover it (the sign bit).
 _FIRST = 1 << 30
 _TOKEN = _FIRST - 1
-# A length at which sequences share a pass, even if memory is short.
-_SHORT = 16
 
 
 def train_to_end(member: Member, settings: Settings) -> None:
@@ -48,11 +44,11 @@ def train(member: Member, given: Settings) -> None:
     description, settings = member.description, member.description["language"]
     if settings is None:
         raise DriftlessError("this session trains a script's own model; join it with `driftless.join` in that script")
-    torch.set_num_threads(min(torch.get_num_threads(), description["threads"]))
-    parameters, optimizers, steps = _prepare(description, replace(given, gpu_share=description["gpu_share"]))
+    parameters, optimizers, steps = _prepare(description, given)
     member.adopt(parameters, optimizers)
     member.measure = functools.partial(_measure, steps)
-    member.begin(rows=0, lookahead=0, obeys_limits=True)
+    member.obeys_limits = True
+    member.begin(rows=0, lookahead=0)
     while (order := member.next_order()) is not None:
         batches = order["tokens"].view(len(order["learning_rates"]), -1, settings["context"] + 1)
         losses = []
@@ -80,12 +76,7 @@ def _prepare(description: dict[str, Any], given: Settings) -> tuple[Parameters, 
     budget.require(budget.held() + base + 2 * weights, on_host=weights)
     model, trained = _model(settings, [tensor["name"] for tensor in description["tensors"]], given.device)
     optimizers, steps = _optimizers(settings, trained, given), Steps(model, given)
-    steps.fit(budget, optimizers, settings["context"], description["batch"])
-    if steps.is_compiled:
-        # The session would take the compiler's time for that of a step. A single sequence is compiled separately.
-        tokens = torch.zeros(settings["context"], dtype=torch.long)
-        for count, part in itertools.product((1, 2), (tokens, tokens[:_SHORT])):
-            steps.gradient([(part, part)] * count, optimizers)
+    steps.prepare(description, budget, optimizers, settings["context"])
     return Parameters(model, trained, {}), optimizers, steps
 
 

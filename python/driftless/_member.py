@@ -31,7 +31,7 @@ from driftless._staging import Staging
 from driftless._validation import Metrics
 from driftless._withheld import Withheld
 
-# A GradScaler skips single steps. This many in a row are worth a warning.
+# A GradScaler skips single steps. After this many in a row, a peer would be counted for no work.
 MAX_SKIPPED_STEPS = 20
 # A script that closes waits this long for the final metrics. After that, its node waits for them in the background.
 _CLOSING_SECONDS = 1.0
@@ -69,6 +69,8 @@ class Member:
         self._leaving: threading.Thread | None = None
         # Whether `release` is sure to be called, and whether the node of a complete session takes reports until then.
         self.validates_end = self.is_listened_to = False
+        # Whether the node counts this process's CPU time and memory as its own.
+        self.obeys_limits = False
         # For a built-in model, this gives the summed loss of a row of tokens, and its number of learned ones.
         self.measure: Callable[[torch.Tensor], torch.Tensor] | None = None
 
@@ -98,16 +100,13 @@ class Member:
             path.with_suffix(".new").replace(path)
         self.checkpoint.save_local()
 
-    def begin(self, rows: int, lookahead: int, obeys_limits: bool = False) -> None:
-        """Loads the checkpoint, and tells the node that this script can train.
-
-        If it `obeys_limits`, the node counts this process's CPU time and memory as its own.
-        """
+    def begin(self, rows: int, lookahead: int) -> None:
+        """Loads the checkpoint, and tells the node that this script can train."""
         if self.has_begun or self.has_ended:
             return
         self.resumed = self.checkpoint.load()
         self.has_begun = True
-        pid = os.getpid() if obeys_limits else None
+        pid = os.getpid() if self.obeys_limits else None
         revision = REVISION if self.measure is None else _MEASURING_REVISION
         ready = {"ranks": self.group.size, "rows": rows, "lookahead": lookahead, "revision": revision, "pid": pid}
         self._send({**ready, "validates_end": self.validates_end})
@@ -260,10 +259,9 @@ class Member:
         for loss in losses:
             self._skipped = 0 if math.isfinite(loss) else self._skipped + 1
             if self._skipped == MAX_SKIPPED_STEPS:
-                logger.warning(
-                    "the loss has not been finite for %d steps in a row, so this peer trains nothing; "
-                    "check the inputs, or use bfloat16 instead of float16",
-                    self._skipped,
+                raise DriftlessError(
+                    f"the loss has not been finite for {self._skipped} steps in a row, so this peer trains nothing; "
+                    "check the inputs, or use bfloat16 instead of float16"
                 )
 
     def _send(self, message: dict[str, Any] | torch.Tensor, payload: bytes = b"") -> None:

@@ -123,11 +123,17 @@ def _unloaded_tensors(model: Any, base: Pretrained) -> dict[str, torch.Tensor]:
 def _write_companions(model: Any, base: Pretrained, folder: Path) -> None:
     tokenizer = base.tokenizer
     patterns = [*OF_TOKENIZER, *tokenizer.vocab_files_names.values(), *LICENCES]
-    _companions.copy(base.folder, folder, patterns + OF_PROCESSOR * base.is_whole(model))
+    # The base's own files replace these, since transformers omits fields that Ollama and llama.cpp read.
     tokenizer.save_pretrained(folder)
-    if (special := folder / "special_tokens_map.json").exists() and tokenizer.eos_token:
-        fields = _companions.read(special)
-        eos = fields.get("eos_token", tokenizer.eos_token)
-        if (eos["content"] if isinstance(eos, dict) else eos) != tokenizer.eos_token:
-            _companions.write(special, fields | {"eos_token": tokenizer.eos_token})
+    _companions.copy(base.folder, folder, patterns + OF_PROCESSOR * base.is_whole(model))
+    settings = folder / "tokenizer_config.json"
+    if template := tokenizer.chat_template:
+        if isinstance(template, dict):
+            template = [{"name": name, "template": text} for name, text in template.items()]
+        _companions.write(settings, _companions.read(settings) | {"chat_template": template})
+    for path in filter(Path.exists, [settings, folder / "special_tokens_map.json"]):
+        fields = _companions.read(path)
+        eos = fields.get("eos_token", None if path == settings else tokenizer.eos_token)
+        if tokenizer.eos_token and (eos["content"] if isinstance(eos, dict) else eos) != tokenizer.eos_token:
+            _companions.write(path, fields | {"eos_token": tokenizer.eos_token})
     model.generation_config.to_json_file(folder / "generation_config.json")

@@ -2,6 +2,7 @@
 
 import contextlib
 import importlib.util
+import itertools
 import math
 import time
 from collections.abc import Sequence
@@ -27,6 +28,10 @@ _OPTIMIZER_TENSORS = {"AdamW": (2, 3), "Muon": (1, 6), "SGD": (0, 2)}
 _PREFIX_MODELS = ("paligemma",)
 # Rounding may change a causal model's logits by this share of what another input does.
 _MAX_ROUNDING = 0.02
+# A length at which sequences share a pass, even if memory is short.
+_SHORT = 16
+# A model may have several kinds of blocks, each in several modes. Beyond this many graphs, a block runs uncompiled.
+_MAX_GRAPHS = 64
 
 
 @dataclass(frozen=True)
@@ -37,8 +42,6 @@ class Settings:
     tokens_per_pass: int | None = None
     precision: str | None = None
     compiles: bool | None = None
-    # The share of the time for which a GPU may be busy.
-    gpu_share: float = 1.0
 
 
 def adamw(groups: Any, device: torch.device, **settings: Any) -> torch.optim.Optimizer:
@@ -52,24 +55,51 @@ class Steps:
     def __init__(self, model: Any, settings: Settings) -> None:
         self._model, self._device = model, settings.device
         self._passes = Passes.on(self._device, settings.tokens_per_pass)
-        self._share = 1.0 if self._device.type == "cpu" else settings.gpu_share
-        self._precision = getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device)
-        if self._precision != torch.float32:
-            avoid_autocast_copies(model, self._precision)
-        self._scaler = torch.amp.GradScaler(self._device.type, enabled=self._precision == torch.float16)
+        # The share of the time for which a GPU may be busy.
+        self._share = 1.0
+        self._multiply_in(getattr(torch, settings.precision) if settings.precision else fastest_precision(self._device))
         self._blocks = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
         self._head, self._latest_shape = Head(model, self._device), (0, 0)
         # The modules whose `gradient_checkpointing` is set for each pass.
         self._switches: list[Any] = []
         can_compile = self._device.type == "cuda" and importlib.util.find_spec("triton") is not None
-        self.is_compiled = can_compile if settings.compiles is None else settings.compiles
+        is_wanted = can_compile if settings.compiles is None else settings.compiles
+        self.is_compiled = is_wanted and _has_compiler(self._device)
         if self.is_compiled:
-            # Without a working compiler, the blocks run as they are. Equal blocks are compiled once.
+            # A block that cannot be compiled runs as it is. Equal blocks are compiled once.
             torch._dynamo.config.suppress_errors = True
+            torch._dynamo.config.recompile_limit = _MAX_GRAPHS
             # The Hub's kernels set and reset a context variable, which would leave recomputed blocks uncompiled.
             torch._dynamo.config.skip_fwd_side_effects_in_bwd_under_checkpoint = True
             for block in self._blocks:
                 block.compile(dynamic=True)
+
+    def _multiply_in(self, precision: torch.dtype) -> None:
+        self._precision = precision
+        if precision != torch.float32:
+            avoid_autocast_copies(self._model, precision)
+        self._scaler = torch.amp.GradScaler(self._device.type, enabled=precision == torch.float16)
+
+    def _leaves_float16(self, loss: torch.Tensor) -> bool:
+        """Changes to bfloat16 after an overflow that no scaling of the loss prevents. Returns whether it has."""
+        if self._precision != torch.float16 or (loss.isfinite() and self._scaler.get_scale() >= 1):
+            return False
+        logger.warning("note: this model overflows in float16, so it is computed in bfloat16")
+        self._multiply_in(torch.bfloat16)
+        return True
+
+    def prepare(
+        self, description: dict[str, Any], budget: Budget, optimizers: Sequence[torch.optim.Optimizer], length: int
+    ) -> None:
+        """Adopts the limits in a node's `description`, and prepares for sequences of up to `length` tokens."""
+        torch.set_num_threads(min(torch.get_num_threads(), description["threads"]))
+        self.fit(budget, optimizers, length, description["batch"])
+        if self.is_compiled:
+            # The session would take the compiler's time for that of a step. A single sequence is compiled separately.
+            tokens = torch.zeros(length, dtype=torch.long)
+            for count, part in itertools.product((1, 2), (tokens, tokens[:_SHORT])):
+                self.gradient([(part, part)] * count, optimizers)
+        self._share = 1.0 if self._device.type == "cpu" else description["gpu_share"]
 
     def fit(self, budget: Budget, optimizers: Sequence[torch.optim.Optimizer], length: int, batch: int) -> None:
         """Sizes the passes for `batch` sequences of up to `length` tokens, and prints the memory that they need.
@@ -117,18 +147,22 @@ class Steps:
             self._backward([(tokens, targets)] * count)
 
     def take(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer], clip: float) -> torch.Tensor:
-        """Returns the loss, or NaN if no token is learned."""
-        loss = self.gradient(sequences, optimizers)
-        if not sequences:
-            return loss
-        for optimizer in optimizers:
-            self._scaler.unscale_(optimizer)
-        norm = nn.utils.clip_grad_norm_(_trained(optimizers), clip)
-        # An overflow in float16 skips the step of every optimizer.
-        if not self._scaler.is_enabled() or norm.isfinite():
+        """Returns the loss, or NaN if no token is learned. A step that overflows in float16 is repeated."""
+        while True:
+            loss = self.gradient(sequences, optimizers)
+            if not sequences:
+                return loss
+            if self._leaves_float16(loss):
+                continue
             for optimizer in optimizers:
-                self._scaler.step(optimizer)
-        self._scaler.update()
+                self._scaler.unscale_(optimizer)
+            norm = nn.utils.clip_grad_norm_(_trained(optimizers), clip)
+            # After an overflow, this halves the loss's scale.
+            self._scaler.update()
+            if not self._scaler.is_enabled() or norm.isfinite():
+                break
+        for optimizer in optimizers:
+            optimizer.step()
         return loss
 
     def gradient(self, sequences: Sequences, optimizers: Sequence[torch.optim.Optimizer]) -> torch.Tensor:
@@ -173,7 +207,8 @@ class Steps:
     def loss(self, inputs: torch.Tensor, targets: torch.Tensor, learned: int = 0) -> torch.Tensor:
         """The sum over the learned tokens. Given a whole batch's `learned` tokens, it adds to their mean's gradient."""
         scale = (lambda loss: self._scaler.scale(loss / learned)) if learned else None
-        return self._head.loss(lambda: self._logits(inputs, targets), targets, scale)
+        loss = self._head.loss(lambda: self._logits(inputs, targets), targets, scale)
+        return self.loss(inputs, targets) if not learned and self._leaves_float16(loss) else loss
 
     def _logits(self, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
         """(B, T, V) for inputs and targets of (B, T)."""
@@ -205,6 +240,17 @@ class Steps:
                 torch.accelerator.synchronize(self._device)
                 time.sleep((time.monotonic() - begun) * (1 / self._share - 1))
         return total / learned
+
+
+def _has_compiler(device: torch.device) -> bool:
+    """Whether a tiny function can be compiled and differentiated. Triton needs a C compiler and Python's headers."""
+    try:
+        torch.compile(lambda x: (x.sin() * x).sum())(torch.ones(8, device=device, requires_grad=True)).backward()
+    except Exception as error:
+        reason = str(error).strip().partition("\n")[0]
+        logger.warning("note: PyTorch cannot compile on this machine, so it trains more slowly (%s)", reason)
+        return False
+    return True
 
 
 def _trained(optimizers: Sequence[torch.optim.Optimizer]) -> list[torch.Tensor]:

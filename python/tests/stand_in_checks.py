@@ -112,7 +112,7 @@ def random_session(rng, folder):
     table = [{"name": name, "shape": shape} for name, shape in shapes.items()]
     activations = 4 * context * (3 * config["vocab_size"] + 30 * width * config["num_hidden_layers"])
     size = activations + sum(tensor.nbytes for tensor in tensors.values()) * (1 if kind == "lora" else 4)
-    return {"language": language, "tensors": table, "batch": rng.randint(3, 6)}, size
+    return {"language": language, "tensors": table, "batch": rng.randint(3, 6), "threads": 1, "gpu_share": 1}, size
 
 
 def take_two_steps(description, precision):

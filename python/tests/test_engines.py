@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -110,6 +111,20 @@ def test_a_failing_pytorch_costs_one_start(folders, pretrained, monkeypatch):
     pinned, _ = start(folders[0], "run", "--engine", "pytorch")
     pinned.communicate()
     assert pinned.returncode == 1 and "PyTorch has failed" in said(folders[0])
+
+
+def test_a_frozen_trainer_is_restarted_from_its_checkpoint(folders, text, monkeypatch):
+    install(monkeypatch, "")
+    new = "new t --model gpt:1-2-32-32 --batch 4 --forever --engine pytorch --least-step 100000 --data"
+    node, events = start(folders[0], *new.split(), text)
+    next(event for event in events if event["event"] == "block" and any(folders[0].rglob("checkpoint.pt")))
+    children = "".join(path.read_text() for path in Path(f"/proc/{node.pid}/task").glob("*/children"))
+    os.kill(int(children), signal.SIGSTOP)
+    assert re.search("gave no answer .* starts again", first(events, "warning")["text"])
+    first(events, "trained")
+    node.terminate()
+    node.communicate()
+    assert node.returncode == 0 and "cannot save" not in said(folders[0])
 
 
 def test_finetune_names_the_command_for_a_built_in_model_before_it_loads_one(folders, pretrained, capsys):

@@ -63,6 +63,10 @@ def check_companions(folder):
     assert [Path(folder, name).read_text() for name in CARRIED] == CARRIED
     assert not [name for name in [*UNRELATED, "NOTICE"] if Path(folder, name).exists()]
     assert json.loads(Path(folder, "generation_config.json").read_text())["eos_token_id"] == [END, EOS]
+    ours, theirs = (json.loads(Path(one, "tokenizer_config.json").read_text()) for one in (folder, BASE))
+    templates = {one["name"]: one["template"] for one in ours["chat_template"]}
+    assert templates == AutoTokenizer.from_pretrained(BASE).chat_template
+    assert ours | {"eos_token": None} == ours | theirs | {"eos_token": None}
     assert not [path for path in Path(folder).glob("*.json") if os.getcwd() in path.read_text()]
     if (BASE / "preprocessor_config.json").exists():
         ours, theirs = (AutoProcessor.from_pretrained(one) for one in (folder, BASE))
@@ -79,7 +83,8 @@ def test_two_peers_fine_tune_a_whole_model_with_the_printed_commands(kind, flags
         (BASE / name).write_text(name)
     (BASE / "NOTICE").symlink_to("patients.json")
     new = ["driftless", "--dir", folders[0], "new", "t", "--from", BASE, "--data", "chats.jsonl"]
-    refused = subprocess.run([*new, "--learning-rate=0.01", *flags.split()], capture_output=True, text=True)
+    new += ["--learning-rate=0.01", *flags.split()]
+    refused = subprocess.run(new, capture_output=True, text=True, env=os.environ | {"DRIFTLESS_PYTHON": "missing"})
     create, join = (shlex.split(line)[3:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
 
     # The joiner learns the validation set from the session.

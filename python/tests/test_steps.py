@@ -123,6 +123,35 @@ def test_faster_steps_are_close_to_the_exact_one(pretrained, expected, settings,
     assert (step_of(pretrained, **settings) - expected).norm() < error * expected.norm()
 
 
+@pytest.mark.parametrize(("factor", "is_widened"), [(1.0, False), (1e4, False), (1e10, True)])
+def test_a_step_whose_gradient_overflows_in_float16_is_repeated(pretrained, expected, caplog, factor, is_widened):
+    def magnify(model):
+        model.model.norm.register_full_backward_pre_hook(lambda _, gradients: (gradients[0] * factor,))
+        model.model.embed_tokens.weight.requires_grad_(factor == 1)
+
+    exact, found = (step_of(pretrained, magnify, precision=one) for one in ("float32", "float16"))
+    assert (found - exact).norm() < 2e-2 * exact.norm() and ("overflows" in caplog.text) == is_widened
+
+
+def test_a_model_whose_activations_overflow_in_float16_is_trained_and_measured(pretrained, caplog):
+    def magnify(model):
+        model.model.layers[0].mlp.down_proj.register_forward_pre_hook(lambda _, inputs: (inputs[0] * 1e9,))
+
+    exact, found = (step_of(pretrained, magnify, precision=one) for one in ("bfloat16", "float16"))
+    assert torch.equal(found, exact) and exact.any() and caplog.text.count("overflows") == 1
+    magnify(model := AutoModelForCausalLM.from_pretrained(pretrained))
+    assert Steps(model, Settings(CPU, precision="float16")).loss(TOKENS[:, :-1], TOKENS[:, 1:]).isfinite()
+
+
+def test_without_a_compiler_the_step_is_taken_as_it_is(pretrained, expected, caplog, monkeypatch):
+    def fail(*_, **__):
+        raise RuntimeError("no compiler\nand a long explanation")
+
+    monkeypatch.setattr(torch, "compile", fail)
+    torch.testing.assert_close(step_of(pretrained, compiles=True), expected, atol=1e-6, rtol=1e-4)
+    assert caplog.messages == ["note: PyTorch cannot compile on this machine, so it trains more slowly (no compiler)"]
+
+
 @pytest.mark.parametrize(
     ("capability", "precision"), [((6, 1), torch.float32), ((7, 5), torch.float16), ((8, 6), torch.bfloat16)]
 )

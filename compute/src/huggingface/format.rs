@@ -46,7 +46,19 @@ pub(super) fn check_config(path: &Path, config: &Value) -> Result<(), HuggingFac
         return Ok(());
     };
     let method = settings.get("quant_method").and_then(Value::as_str);
+    // The Python package widens these while it loads them.
+    if let Some(found @ ("fp8" | "mxfp4")) = method {
+        let (field, supported) = ("quant_method", "unquantized checkpoints".into());
+        return Err(HuggingFaceError::Unsupported {
+            path: path.into(),
+            field,
+            found: found.into(),
+            supported,
+        });
+    }
     let method = method.map(|method| format!(" ({method:.40})")).unwrap_or_default();
-    let reason = format!("this is a quantized checkpoint{method}, which cannot be trained; {ADVICE}");
+    let reason = format!(
+        "this is a quantized checkpoint{method}, which cannot be trained; {ADVICE}. `--lora --base-bits 4` quantizes that for training"
+    );
     Err(HuggingFaceError::Config { path: path.into(), reason })
 }

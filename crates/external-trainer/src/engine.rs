@@ -127,13 +127,7 @@ impl ScriptEngine {
             }
             Ok(())
         };
-        ranges.iter().try_for_each(&mut send).map_err(|error| self.disconnect(script, &error))
-    }
-
-    fn disconnect(&self, script: &Arc<Script>, error: &io::Error) -> EngineFailure {
-        tracing::debug!(%error, "the training script has disconnected");
-        self.port.detach(script);
-        gone()
+        self.port.exchange(script, || ranges.iter().try_for_each(&mut send)).map_err(|_| gone())
     }
 
     /// Sends a command with its payload, and fills `reply`.
@@ -144,7 +138,7 @@ impl ScriptEngine {
         payload: &[u8],
         reply: &mut [u8],
     ) -> Result<(), EngineFailure> {
-        let mut exchange = || -> io::Result<()> {
+        let exchange = || -> io::Result<()> {
             script.send(command)?;
             (&script.stream).write_all(payload)?;
             if command["command"] != "train" || !script.ready.get().is_some_and(Ready::has_second_revision) {
@@ -160,7 +154,7 @@ impl ScriptEngine {
             validation::serve(&self.port, script, &mut requests, state.as_ref(), &self.fragments)?;
             requests.read_exact(reply)
         };
-        exchange().map_err(|error| self.disconnect(script, &error))
+        self.port.exchange(script, exchange).map_err(|_| gone())
     }
 
     /// The places of the gradients, if `range` has them.

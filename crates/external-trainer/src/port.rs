@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -121,6 +121,8 @@ pub struct ScriptPort {
     script: Mutex<Option<Arc<Script>>>,
     /// Whether the session has ended. It is set and read with `script` locked.
     is_closed: AtomicBool,
+    /// Counts the beginnings and the ends of exchanges, so it is odd during one.
+    exchanges: AtomicU64,
     outlook: Mutex<Outlook>,
     validated: Mutex<Validated>,
     loopback: Mutex<Option<Loopback>>,
@@ -156,8 +158,8 @@ impl ScriptPort {
         report: impl Fn(Input) + Send + 'static,
     ) -> ScriptPort {
         let inputs = Mutex::new(Inputs(Box::new(report)));
-        let (script, is_closed, outlook, validated, loopback) = Default::default();
-        ScriptPort { description, rows, inputs, script, is_closed, outlook, validated, loopback }
+        let (script, is_closed, exchanges, outlook, validated, loopback) = Default::default();
+        ScriptPort { description, rows, inputs, script, is_closed, exchanges, outlook, validated, loopback }
     }
 
     /// Also accepts scripts over TCP, if they cannot use the local socket. They find the address and the `secret` in `folder`.
@@ -233,6 +235,26 @@ impl ScriptPort {
         self.report(script, Input::TrainerDetached);
         *lock(&script.process) = None;
         let _ = script.stream.shutdown(Shutdown::Both);
+    }
+
+    /// Runs an exchange with the script, and closes the connection if that fails.
+    pub(super) fn exchange(
+        &self,
+        script: &Arc<Script>,
+        exchange: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.exchanges.fetch_add(1, Ordering::Relaxed);
+        let outcome = exchange();
+        self.exchanges.fetch_add(1, Ordering::Relaxed);
+        outcome.inspect_err(|error| {
+            tracing::debug!(%error, "the training script has disconnected");
+            self.detach(script);
+        })
+    }
+
+    /// A number that identifies the exchange in which the node waits for the script, if there is one.
+    pub fn open_exchange(&self) -> Option<u64> {
+        Some(self.exchanges.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
     }
 
     /// The script, if one is ready.

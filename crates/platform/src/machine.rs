@@ -47,6 +47,11 @@ fn usage(pid: Pid) -> Option<(u64, u64)> {
     system.process(pid).map(|process| (process.accumulated_cpu_time(), process.memory()))
 }
 
+/// The CPU time of the process with this ID so far.
+pub fn cpu_time_of(pid: u32) -> Option<Duration> {
+    usage(Pid::from_u32(pid)).map(|(time, _)| Duration::from_millis(time))
+}
+
 impl Companion {
     /// Counts the process with this ID.
     pub fn new(pid: u32) -> Companion {

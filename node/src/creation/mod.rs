@@ -24,6 +24,7 @@ mod listing;
 pub(crate) mod original;
 pub(crate) mod outlook;
 pub(crate) mod request;
+pub(crate) mod scratch;
 pub(crate) mod source;
 pub(crate) mod successor;
 pub(crate) mod tuning;

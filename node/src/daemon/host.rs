@@ -17,12 +17,15 @@ use crate::error::CommandError;
 use crate::error::no_privacy;
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::short;
+use crate::terminal::signals::Signals;
 use driftless_runtime::privacy::Ledger;
 use driftless_runtime::session::node::Reading;
 use driftless_runtime::store::{Folder, SessionFolder};
 
 /// How often the progress of another process's download is shown.
 const POLL: Duration = Duration::from_secs(1);
+/// The usual size of the main thread's stack.
+const STACK: usize = 8 << 20;
 
 pub(crate) enum Host {
     Own(Box<Foreground>),
@@ -190,6 +193,33 @@ impl Host {
             Host::Own(foreground) => foreground.before(progress_of(invitation).1, what).await,
             Host::Other(_) => Ok(what.await),
         }
+    }
+
+    /// Prepares the session of this `name` on a thread of its own, while the node answers. Ctrl-C abandons that thread.
+    pub(crate) async fn prepare<T: Send + 'static>(
+        &mut self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CommandError> {
+        let (done, result) = tokio::sync::oneshot::channel();
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn(move || drop(done.send(work())));
+        let thread =
+            thread.map_err(|error| CommandError::Failed(format!("cannot start a thread: {error}")))?;
+        let result = match self {
+            Host::Own(foreground) => {
+                let opening = Opening::new(Default::default(), name, "preparing the model and the dataset");
+                foreground.before(tokio::sync::watch::channel(opening).1, result).await?
+            }
+            Host::Other(_) => {
+                let mut signals = Signals::new()?;
+                tokio::select! {
+                    result = result => result,
+                    () = signals.next() => return Err(CommandError::Failed("stopped".into())),
+                }
+            }
+        };
+        // There is no result only if the thread has panicked.
+        result.map_err(|_| std::panic::resume_unwind(thread.join().err().unwrap_or_else(|| Box::new(()))))
     }
 
     /// Downloads a session's files and creates its folder.

@@ -3,6 +3,9 @@
 mod inputs;
 mod package;
 mod trainer;
+mod watchdog;
+
+use std::ffi::OsString;
 
 use driftless_compute::AdapterChoice;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -14,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::CommandError;
 pub(crate) use inputs::{Inputs, model_flags};
 pub(crate) use package::Package;
-pub(crate) use trainer::Trainer;
+pub(crate) use trainer::{Failure, Trainer};
 
 /// This file in a session's folder says that PyTorch has failed to start.
 const FAILED: &str = "pytorch-failed";
@@ -102,6 +105,15 @@ pub(crate) fn has_failed(folder: &SessionFolder) -> bool {
 }
 
 impl Choice {
+    /// The trainer's flag for the user's choice of a device. The trainer has its own list of GPUs, so it gets a name.
+    pub(crate) fn device_flag(&self, device: &Device) -> Option<OsString> {
+        match device {
+            Device::Cpu => Some("--device=cpu".into()),
+            Device::Auto | Device::Gpu(AdapterChoice::Best) => None,
+            Device::Gpu(_) => Some(format!("--gpu={}", gpu_driver::find(device).ok()??.adapter.name).into()),
+        }
+    }
+
     /// What PyTorch computes on.
     pub(crate) fn device(&self) -> &str {
         self.package.gpu.as_ref().filter(|_| !self.is_on_cpu).map_or("the CPU", |gpu| &gpu.name)

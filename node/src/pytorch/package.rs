@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 /// `python -m driftless`, except that nothing is imported from the current folder, which may be a model's.
 const START: &str = "import runpy, sys; sys.path[:] = filter(None, sys.path); runpy.run_module('driftless', run_name='__main__')";
 const INSTALL: &str = "install the Driftless wheel and PyTorch in one Python environment, with `pip install numpy safetensors \
-                       accelerate peft transformers`, and run the `driftless` of that environment";
+                       accelerate peft transformers`, and run the `driftless` of that environment, or name its Python in DRIFTLESS_PYTHON";
 /// The first import of PyTorch can be slow, but a driver that hangs must not hold up the node for good.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -31,15 +31,17 @@ pub(crate) struct Gpu {
     pub is_cuda: bool,
 }
 
-/// The interpreter that `DRIFTLESS_PYTHON` names, or that of the environment which this program is in.
-fn python() -> Option<PathBuf> {
+/// The interpreter that `DRIFTLESS_PYTHON` names, or that of the environment which this program is in. After `pip install --user`
+/// there is none beside the program, so the last choice is the one on the PATH.
+fn python() -> PathBuf {
     let beside = || {
         let program = std::env::current_exe().ok()?;
         let names: &[&str] =
             if cfg!(windows) { &["python.exe", "../python.exe"] } else { &["python3", "python"] };
         names.iter().map(|name| program.with_file_name(name)).find(|path| path.is_file())
     };
-    std::env::var_os("DRIFTLESS_PYTHON").filter(|path| !path.is_empty()).map(PathBuf::from).or_else(beside)
+    let named = std::env::var_os("DRIFTLESS_PYTHON").filter(|path| !path.is_empty()).map(PathBuf::from);
+    named.or_else(beside).unwrap_or_else(|| if cfg!(windows) { "python" } else { "python3" }.into())
 }
 
 impl Package {
@@ -47,7 +49,7 @@ impl Package {
     pub(crate) async fn find() -> Result<&'static Package, String> {
         static FOUND: OnceCell<Result<Package, String>> = OnceCell::const_new();
         let probe = async || {
-            let package = Package { python: python().ok_or(INSTALL)?, gpu: None };
+            let package = Package { python: python(), gpu: None };
             let answer = tokio::time::timeout(PROBE_TIMEOUT, package.ask(&["probe".into()], |_| {})).await;
             match answer.unwrap_or_else(|_| Err("PyTorch did not answer".into())) {
                 Ok(gpu) => Ok(Package { gpu, ..package }),

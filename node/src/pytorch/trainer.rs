@@ -2,37 +2,65 @@
 
 use std::ffi::OsString;
 use std::path::Path;
-use std::time::Duration;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_runtime::engine::device::Device;
 use driftless_runtime::store::SessionFolder;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
 
+use super::watchdog::{Reading, Watchdog};
 use super::{Choice, FAILED, Inputs, model_flags};
 use crate::terminal::output::Output;
 
 /// The time for its last checkpoint.
 const CLOSING: Duration = Duration::from_secs(45);
+/// A trainer is started again this many times in a row, ...
+const RESTARTS: u32 = 3;
+/// ... and a run of this length ends the row.
+const STABLE: Duration = Duration::from_secs(600);
+/// The exit code of an error that the trainer has explained, and that would only repeat.
+const REFUSAL: i32 = 2;
+
+/// How the process has ended.
+pub(crate) struct Failure {
+    pub reason: String,
+    pub may_restart: bool,
+}
 
 pub(crate) struct Trainer {
     pub choice: Choice,
     /// The process, or why it could not be started. It is `None` while the session is closed.
     child: Option<Result<Child, String>>,
     pub has_trained: bool,
+    watchdog: Watchdog,
+    /// For how long it had not answered, if it was ended for that.
+    hung: Option<Duration>,
+    started: Instant,
+    restarts: u32,
 }
 
 impl Trainer {
     pub(crate) fn new(choice: Choice) -> Trainer {
-        Trainer { choice, child: None, has_trained: false }
+        let (watchdog, started) = (Watchdog::default(), Instant::now());
+        Trainer { choice, child: None, has_trained: false, watchdog, hung: None, started, restarts: 0 }
     }
 
     /// Starts the process for a running session of the data folder `dir`.
-    pub(crate) fn start(&mut self, dir: &Path, session: &SessionFolder, manifest: &Manifest, output: Output) {
+    pub(crate) fn start(
+        &mut self,
+        dir: &Path,
+        session: &SessionFolder,
+        manifest: &Manifest,
+        device: &Device,
+        output: Output,
+    ) {
         let mut arguments: Vec<OsString> =
             vec!["train".into(), "--session".into(), session.prefix().unwrap_or_default().into()];
         arguments.extend(["--dir".into(), std::path::absolute(dir).unwrap_or_else(|_| dir.into()).into()]);
-        arguments.extend(self.choice.is_on_cpu.then(|| "--device=cpu".into()));
+        arguments.extend(self.choice.device_flag(device));
         if let Some((recipe, inputs)) = manifest.recipe.as_ref().zip(Inputs::read(session)) {
             arguments.extend(model_flags(recipe).into_iter().chain(inputs.flags()));
             let samples = recipe.samples.as_ref().map(|file| session.blobs().join(file.root.to_string()));
@@ -44,22 +72,39 @@ impl Trainer {
             tokio::spawn(forward(child.stdout.take(), |line| tracing::info!("{line}")));
             tokio::spawn(forward(child.stderr.take(), |line| tracing::warn!("PyTorch: {line}")));
         }
-        (self.child, self.has_trained) = (Some(child), false);
+        *self = Trainer { child: Some(child), restarts: self.restarts, ..Trainer::new(self.choice) };
+    }
+
+    /// Ends the process if it hangs. It is called once in each `interval`, with the `exchange` in which the node waits for it.
+    pub(crate) fn watch(&mut self, exchange: Option<u64>, is_closing: bool, interval: Duration) {
+        let Some(Ok(child)) = &mut self.child else { return };
+        let cpu_time = exchange.and(child.id()).and_then(driftless_platform::machine::cpu_time_of);
+        let reading = Reading { exchange, cpu_time, has_trained: self.has_trained, is_closing };
+        if let Some(waited) = self.watchdog.observe(reading, interval) {
+            self.hung = Some(waited);
+            // It may have ended by itself.
+            let _ = child.start_kill();
+        }
     }
 
     /// How the process has ended, if it has. A failed start is remembered, so that the next one is not delayed by it.
-    pub(crate) fn failure(&mut self, session: &SessionFolder) -> Option<String> {
-        let reason = match self.child.as_mut()? {
-            Ok(child) => child.try_wait().ok()?.filter(|status| !status.success())?.to_string(),
-            Err(reason) => reason.clone(),
+    pub(crate) fn failure(&mut self, session: &SessionFolder) -> Option<Failure> {
+        let (reason, code) = match self.child.as_mut()? {
+            Ok(child) => {
+                let status = child.try_wait().ok()?.filter(|status| !status.success())?;
+                (reason_of(status, self.hung), status.code())
+            }
+            Err(reason) => (reason.clone(), None),
         };
         self.child = None;
-        if !self.has_trained
-            && let Err(error) = session.put(FAILED, reason.as_bytes())
-        {
+        let is_first_start = !self.has_trained && self.restarts == 0;
+        self.restarts =
+            if self.started.elapsed() >= STABLE && self.has_trained { 1 } else { self.restarts + 1 };
+        let may_restart = !is_first_start && code != Some(REFUSAL) && self.restarts <= RESTARTS;
+        if is_first_start && let Err(error) = session.put(FAILED, reason.as_bytes()) {
             tracing::warn!(%error, "cannot record the failure of PyTorch");
         }
-        Some(reason)
+        Some(Failure { reason, may_restart })
     }
 
     /// Lets the process finish after its session has closed. One that has not trained has nothing to save.
@@ -69,6 +114,14 @@ impl Trainer {
             let _ = tokio::time::timeout(CLOSING, child.wait()).await;
         }
         let _ = child.kill().await;
+    }
+}
+
+fn reason_of(status: ExitStatus, hung: Option<Duration>) -> String {
+    match (hung, status.code()) {
+        (Some(waited), _) => format!("it gave no answer for {} s, and was ended", waited.as_secs()),
+        (None, Some(code)) => format!("exit code {code}, for the reason above"),
+        (None, None) => format!("it was killed by {status}, perhaps because memory ran out"),
     }
 }
 

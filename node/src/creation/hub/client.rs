@@ -18,6 +18,8 @@ const RETRIES: u32 = 5;
 /// time that a connection may be silent.
 const JOINER_RETRIES: u32 = 1;
 const CRAWL: u64 = 64 << 10;
+/// How often a download that has begun tries to connect again, which takes over four minutes.
+const OUTAGE_RETRIES: u32 = 9;
 /// The longest wait that the Hub can ask for. Its rate limits last five minutes.
 const LONGEST_WAIT: Duration = Duration::from_secs(301);
 const REDIRECTS: usize = 10;
@@ -43,6 +45,8 @@ pub(super) enum Failure {
     #[error("{0}")]
     Connection(String),
     #[error("{0}")]
+    Unreachable(String),
+    #[error("{0}")]
     Answer(&'static str),
     #[error("it has {found} bytes, but the Hub lists {listed}")]
     Size { found: u64, listed: u64 },
@@ -53,7 +57,8 @@ pub(super) enum Failure {
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Failure {
         let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |&error| error.source());
-        Failure::Connection(causes.last().map(ToString::to_string).unwrap_or_default())
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        if error.is_connect() { Failure::Unreachable(cause) } else { Failure::Connection(cause) }
     }
 }
 
@@ -134,17 +139,21 @@ impl Client {
 
     /// Appends what `file` still lacks.
     pub(super) async fn download(&self, url: &Url, file: &mut File) -> Result<(), Failure> {
-        let (mut failures, mut longest) = (0, file.metadata()?.len());
+        let (mut failures, mut outages, mut longest) = (0, 0, file.metadata()?.len());
         loop {
             let Err(failure) = self.download_once(url, file).await else { return Ok(()) };
             let len = file.metadata()?.len();
             if len > longest {
-                (failures, longest) = (0, len);
+                (failures, outages, longest) = (0, 0, len);
             }
-            if failures == self.retries() {
+            let (count, most) = match failure {
+                Failure::Unreachable(_) if len > 0 => (&mut outages, OUTAGE_RETRIES),
+                _ => (&mut failures, self.retries()),
+            };
+            if *count == most {
                 return Err(failure);
             }
-            self.pause(failure, &mut failures).await?;
+            self.pause(failure, count).await?;
         }
     }
 
@@ -185,12 +194,11 @@ impl Client {
 
     /// Follows redirects itself, so that no other server than the Hub sees the token.
     async fn get(&self, url: &Url, from: u64) -> Result<Response, Failure> {
-        let mut url = url.clone();
+        let (mut url, mut token) = (url.clone(), self.access.token.as_ref());
         for _ in 0..REDIRECTS {
             let mut request = self.http.get(url.clone());
-            if let Some(token) =
-                self.access.token.as_ref().filter(|_| url.origin() == self.access.endpoint.origin())
-            {
+            let sent = token.filter(|_| url.origin() == self.access.endpoint.origin());
+            if let Some(token) = sent {
                 request = request.bearer_auth(token);
             }
             if from > 0 {
@@ -200,6 +208,8 @@ impl Client {
             match (response.status(), header(&response, LOCATION).and_then(|next| url.join(next).ok())) {
                 (status, _) if status.is_success() => return Ok(response),
                 (status, Some(next)) if status.is_redirection() => url = next,
+                // The Hub refuses an expired token even for a public repository.
+                (StatusCode::UNAUTHORIZED, _) if sent.is_some() => token = None,
                 (status, _) => {
                     // Every answer has this header, not only a refusal.
                     let reset =
@@ -217,7 +227,7 @@ impl Client {
     async fn pause(&self, failure: Failure, failures: &mut u32) -> Result<(), Failure> {
         let asked = match failure {
             Failure::Status(status, asked) if matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) => asked,
-            Failure::Connection(_) => None,
+            Failure::Connection(_) | Failure::Unreachable(_) => None,
             lasting => return Err(lasting),
         };
         let wait = asked.unwrap_or(self.access.wait * (1 << *failures)).min(LONGEST_WAIT);

@@ -61,7 +61,7 @@ impl<'a> Snapshot<'a> {
             (Err(Failure::Status(status, _)), None) if is_denied(status) => {
                 return Err(CommandError::Failed(format!(
                     "{name}: there is no such folder, and the Hugging Face Hub answered {status}. Check the name and \
-                     the revision; for a private or gated repository, accept its terms and set HF_TOKEN"
+                     the revision; for a private or gated repository, accept its terms, and run `hf auth login` or set HF_TOKEN"
                 )));
             }
             (Err(failure), None) => {
@@ -107,7 +107,7 @@ impl<'a> Snapshot<'a> {
             self.download(client, file).await.map_err(|failure| {
                 let remedy = match failure {
                     Failure::Status(status, _) if is_denied(status) => {
-                        ". If it is gated, accept its terms and set HF_TOKEN"
+                        ". If it is gated, accept its terms, and run `hf auth login` or set HF_TOKEN"
                     }
                     _ if client.is_for_joiner() => "",
                     _ => ". The same command continues the download",

@@ -90,9 +90,13 @@ impl Mock {
 
     /// Its endpoint has no address, so a request that bypassed the proxy would fail.
     fn connection(&self, timeout: Duration) -> Connection {
+        self.connection_with("secret", timeout)
+    }
+
+    fn connection_with(&self, token: &str, timeout: Duration) -> Connection {
         let access = Access {
             endpoint: "http://hub.invalid".parse().unwrap(),
-            token: Some("secret".into()),
+            token: Some(token.into()),
             proxy: Some(format!("http://127.0.0.1:{}", self.port)),
             timeout,
             wait: Duration::ZERO,
@@ -119,10 +123,12 @@ async fn answer(stream: TcpStream, log: Arc<Mutex<Log>>) {
     let from = head
         .split_once("range: bytes=")
         .map_or(0, |(_, rest)| rest.split('-').next().unwrap().parse().unwrap());
+    let is_expired = head.contains("bearer expired");
     log.lock().unwrap().requests.push(head);
     let is_served = is_store && url.query().is_some();
     let fault = if is_served { log.lock().unwrap().faults.pop_front() } else { None };
     let (status, header, body) = match (body_of(&url), fault) {
+        _ if is_expired => (401, String::new(), String::new()),
         (None, _) => (404, String::new(), String::new()),
         _ if is_weights(path) && !is_store => {
             (302, format!("location: http://store.invalid{path}\r\n"), String::new())
@@ -234,6 +240,14 @@ async fn a_dataset_is_pinned_and_only_what_is_read_is_downloaded() {
     let offline = Connection { client: None, ..hub };
     assert_eq!(offline.dataset(dataset("hf://datasets/owner/chats@c0ffee")).await.unwrap().0, folder);
     assert!(offline.dataset(dataset("hf://datasets/owner/chats/data/test.jsonl")).await.is_err());
+}
+
+#[tokio::test]
+async fn an_expired_login_does_not_block_a_public_model() {
+    let mock = Mock::start().await;
+    let folder =
+        mock.connection_with("expired", PATIENT).model(model("owner/tiny"), Files::All).await.unwrap();
+    assert_eq!(std::fs::read_to_string(folder.join("model.safetensors")).unwrap(), WEIGHTS);
 }
 
 #[tokio::test]

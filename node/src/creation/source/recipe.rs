@@ -16,6 +16,7 @@ use crate::creation::gpu_memory::Sizes;
 use crate::creation::hub::{self, Files, Hub, Name};
 use crate::creation::listing::list_file;
 use crate::creation::request::Request;
+use crate::creation::scratch::Scratch;
 use crate::creation::tuning::{EPOCHS, INSTRUCTION_EPOCHS};
 use crate::error::CommandError;
 use crate::pytorch::{self, EngineName, Inputs, model_flags};
@@ -30,7 +31,7 @@ pub(crate) struct Prepared {
     recipe: Recipe,
     pub inputs: Inputs,
     /// It has the initial parameters and the tokens.
-    folder: tempfile::TempDir,
+    folder: Scratch,
 }
 
 /// The package's answer.
@@ -85,13 +86,12 @@ pub(crate) async fn adopt(
     recipe.learning_rate = request.overrides.learning_rate.take().unwrap_or(0.0);
 
     let home = driftless_runtime::store::Folder::create(dir)?;
-    let folder =
-        tempfile::Builder::new().prefix("texts-").tempdir_in(home.path()).map_err(files::failed(dir))?;
+    let folder = Scratch::create(home.path())?;
     let mut arguments: Vec<OsString> =
         vec!["describe".into(), "--dir".into(), dir.into(), "--out".into(), folder.path().into()];
     arguments.extend(model_flags(&recipe).into_iter().chain(inputs.flags()));
     arguments.extend(request.sites.are_private.then(|| "--private".into()));
-    arguments.extend(choice.is_on_cpu.then(|| "--device=cpu".into()));
+    arguments.extend(choice.device_flag(device));
     let found: Description =
         choice.package.ask(&arguments, |line| output.note(line)).await.map_err(CommandError::Failed)?;
 

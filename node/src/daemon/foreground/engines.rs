@@ -1,12 +1,11 @@
-//! Chooses the engine of each session, and replaces PyTorch if it fails.
+//! Chooses the engine of each session, and restarts or replaces PyTorch if it fails.
 
-use driftless_protocol::Hash;
-
-use super::Foreground;
 use super::hosted::Hosted;
+use super::{Foreground, TICK};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{self, EngineName, Inputs, Trainer};
+use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer};
+use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 
 impl Hosted {
@@ -41,39 +40,51 @@ impl Hosted {
             Ok(choice.map(Trainer::new))
         }
     }
+
+    /// Starts the trainer's process, if this session has one.
+    pub(super) fn start_trainer(&mut self, dir: &std::path::Path, output: Output) {
+        if let Some(trainer) = &mut self.trainer {
+            trainer.start(dir, &self.folder, &self.manifest, &self.options.compute.device, output);
+        }
+    }
+
+    /// Ends a trainer that hangs. Returns the failure of one that the session still needs.
+    fn watch_trainer(&mut self) -> Option<Failure> {
+        let (is_finished, running) = (self.is_finished(), self.running.as_ref()?);
+        let (trainer, is_closing) = (self.trainer.as_mut()?, running.is_closing || self.is_ending);
+        trainer.watch(running.control.script().and_then(|port| port.open_exchange()), is_closing, TICK);
+        if is_closing || is_finished { None } else { trainer.failure(&self.folder) }
+    }
 }
 
 impl Foreground {
-    /// Restarts a session whose trainer has failed with the built-in engine, or else ends it.
-    pub(super) async fn replace_failed_trainers(&mut self) {
-        let mut failed: Vec<(Hash, String)> = Vec::new();
-        for (session, hosted) in &mut self.sessions {
-            let is_needed =
-                hosted.running.as_ref().is_some_and(|running| !running.is_closing) && !hosted.is_ending;
-            let is_needed = is_needed && !hosted.is_finished();
-            let trainer = hosted.trainer.as_mut().filter(|_| is_needed);
-            failed.extend(
-                trainer.and_then(|trainer| trainer.failure(&hosted.folder)).map(|reason| (*session, reason)),
-            );
-        }
-        for (session, reason) in failed {
+    /// Starts a trainer that has failed again, or restarts its session with the built-in engine, or else ends that.
+    pub(super) async fn supervise_trainers(&mut self) {
+        let failed = self
+            .sessions
+            .iter_mut()
+            .filter_map(|(session, hosted)| Some((*session, hosted.watch_trainer()?)));
+        for (session, Failure { reason, may_restart }) in failed.collect::<Vec<_>>() {
             let Some(hosted) = self.sessions.get_mut(&session) else { continue };
-            if hosted.trainer.take_if(|trainer| trainer.choice.has_fallback).is_some() {
+            let consequence = if may_restart {
+                hosted.start_trainer(self.node.folder().path(), self.output);
+                "it starts again from its checkpoint"
+            } else if hosted.trainer.take_if(|trainer| trainer.choice.has_fallback).is_some() {
                 hosted.must_restart = true;
-                let text = format!("PyTorch has failed ({reason}), so the built-in engine takes over");
-                let line = Line {
-                    session: Some(hosted.id.clone()),
-                    at: hosted.seconds(),
-                    ..Line::new(Report::Warning { text })
-                };
-                self.say(line);
+                "the built-in engine takes over"
             } else {
-                let text = format!(
-                    "PyTorch has failed ({reason}) for the reason above; `driftless run` tries again"
-                );
+                let text = format!("PyTorch has failed ({reason}); `driftless run` tries again");
                 self.failure.get_or_insert(CommandError::Failed(text));
                 self.end(session).await;
-            }
+                continue;
+            };
+            let text = format!("PyTorch has failed ({reason}), so {consequence}");
+            let line = Line {
+                session: Some(hosted.id.clone()),
+                at: hosted.seconds(),
+                ..Line::new(Report::Warning { text })
+            };
+            self.say(line);
         }
     }
 }

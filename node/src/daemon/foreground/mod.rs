@@ -247,7 +247,7 @@ impl Foreground {
                 Some(news) = self.inbox.recv() => self.take(news).await,
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 _ = tick.tick() => {
-                    self.replace_failed_trainers().await;
+                    self.supervise_trainers().await;
                     self.steer().await;
                     self.serve_deferred().await;
                     self.report_reach();

@@ -225,8 +225,8 @@ impl Foreground {
         let hosted = self.sessions.get_mut(&session).ok_or_else(gone)?;
         let earlier = hosted.started(&handle, &options, has_engine);
         (hosted.has_chosen_engine, hosted.trainer) = (true, hosted.trainer.take().or(chosen));
-        if let Some(trainer) = hosted.trainer.as_mut().filter(|_| has_engine && !hosted.is_ending) {
-            trainer.start(self.node.folder().path(), &hosted.folder, &hosted.manifest, self.output);
+        if has_engine && !hosted.is_ending {
+            hosted.start_trainer(self.node.folder().path(), self.output);
         }
         // The limit may have changed while it was loading.
         let now = self.guard.memory();

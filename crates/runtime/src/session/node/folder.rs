@@ -25,7 +25,7 @@ pub struct SessionFiles {
     /// The model's token and chat template settings. The files that the manifest's extensions name are in the same folder,
     /// and have their hashes as their names.
     pub companions: Option<PathBuf>,
-    /// The LoRA base model.
+    /// The LoRA base model. Nothing may change this file, since the session shares its disk space.
     pub base: Option<PathBuf>,
 }
 
@@ -41,11 +41,14 @@ pub fn create_folder(
     insert_data(&charter, &blobs, &files.data)?;
     adopt_shards(&folder, &files.data)?;
     let origin = &charter.manifest.origin;
-    let named = [charter.manifest.tokenizer.as_ref(), origin.companions(), origin.base()];
-    for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions, &files.base]) {
+    let named = [charter.manifest.tokenizer.as_ref(), origin.companions()];
+    for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions]) {
         if let (Some(file), Some(path)) = (file, path) {
             insert(&blobs, path, &file.name, file.root)?;
         }
+    }
+    if let Some((file, path)) = origin.base().zip(files.base.as_ref()) {
+        blobs.link_file(path, file.root)?;
     }
     for (file, beside) in charter.manifest.further_files().into_iter().zip(files.companions.iter().cycle()) {
         insert(&blobs, &beside.with_file_name(file.root.to_string()), &file.name, file.root)?;

@@ -31,16 +31,18 @@ pub(super) fn companions(offline: &Offline) -> PathBuf {
 
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     let has_adapters = offline.folder.path().join(NAMES).exists();
-    if options.dtype.is_some() || (options.adapters.is_some() && !has_adapters) {
+    let merges = has_adapters && options.adapters.is_none() && !options.unmerged;
+    let inputs = Inputs::read(&offline.folder).filter(|_| merges);
+    if (options.dtype.is_some() && inputs.is_none()) || (options.adapters.is_some() && !has_adapters) {
         let reason =
-            "a session of `finetune` is exported without --dtype, and has --adapters only with --lora";
+            "this session has --adapters only with --lora, and --dtype only when its adapters are merged";
         return Err(CommandError::Usage(reason.into()));
     }
     let (out, folder) = (&options.out, stage(offline, options)?);
     copy_files(&companions(offline), folder.staging()).map_err(files::failed(out))?;
     let Some(base) = options.adapters.clone() else {
-        if let Some(inputs) = Inputs::read(&offline.folder).filter(|_| has_adapters && !options.unmerged) {
-            merge(offline, &inputs.model, folder.staging(), output)?;
+        if let Some(inputs) = inputs {
+            merge(offline, &inputs.model, options, folder.staging(), output)?;
             return finish(offline, folder, out, "a model that transformers can load", output);
         }
         if !folder.staging().join("config.json").exists() {
@@ -57,10 +59,16 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
 }
 
 /// Lets the Python package merge the adapters into the `model` that this peer has trained them on.
-fn merge(offline: &Offline, model: &Path, into: &Path, output: Output) -> Result<(), CommandError> {
+fn merge(
+    offline: &Offline,
+    model: &Path,
+    options: &Options,
+    into: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
     let adapter = tempfile::tempdir_in(into).map_err(files::failed(into))?;
     write_adapters(offline, "", adapter.path())?;
-    let arguments = [
+    let mut arguments = vec![
         "merge".into(),
         "--from".into(),
         model.into(),
@@ -69,6 +77,8 @@ fn merge(offline: &Offline, model: &Path, into: &Path, output: Output) -> Result
         "--out".into(),
         into.into(),
     ];
+    let dtype = options.dtype.and_then(|dtype| clap::ValueEnum::to_possible_value(&dtype));
+    arguments.extend(dtype.map(|dtype| format!("--dtype={}", dtype.get_name()).into()));
     let merging = async { Package::find().await?.ask::<()>(&arguments, |line| output.note(line)).await };
     let merged = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(merging));
     merged.map_err(|reason| {

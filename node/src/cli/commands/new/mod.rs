@@ -7,6 +7,7 @@ mod request;
 mod table;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use driftless_datasets::TableError;
 use driftless_protocol::agreed::manifest::Manifest;
@@ -16,6 +17,7 @@ use crate::creation::config::TermsError;
 use crate::creation::hub::{Fetched, Files};
 use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
+use crate::creation::scratch::Scratch;
 use crate::creation::source::script::Script;
 use crate::creation::source::{Source, recipe};
 use crate::creation::{disclosure, forecast, outlook, successor};
@@ -62,16 +64,19 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let config = typed.resolve(dir)?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;
-        let created = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?;
+        let created = create(options, &request, &folder, Scratch::create(folder.path())?.path(), output)?;
         created.outlook.details.iter().for_each(|line| output.note(line));
         let text = created.session.manifest.manifest().to_toml().map_err(TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
-    let host = Host::start(&typed, &config, output).await?;
-    let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
+    let mut host = Host::start(&typed, &config, output).await?;
+    let (folder, request) = (&host.folder().clone(), Arc::new(request));
+    let scratch = Scratch::create(folder.path())?;
+    let given = (options.clone(), Arc::clone(&request), folder.clone(), scratch.path().to_owned());
+    let creating = move || create(&given.0, &given.1, &given.2, &given.3, output);
     let Created { session: created, budget, has_default_end, dataset_memory, own_rows, mut outlook, .. } =
-        create(options, &request, folder, scratch.path(), output)?;
+        host.prepare(&request.name, creating).await??;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
     outlook.details.push(estimate::check(
@@ -269,10 +274,4 @@ fn warn_of_bytes(manifest: &Manifest, output: Output) {
              {vocabulary} tokens are used"
         ));
     }
-}
-
-/// A temporary folder for datasets converted to plain text.
-fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
-    let made = tempfile::Builder::new().prefix("texts-").tempdir_in(folder.path());
-    made.map_err(|source| CommandError::File { path: folder.path().to_owned(), source })
 }
