@@ -84,8 +84,8 @@ fn bins_are_ramps_beside_the_standardized_value_and_zero_if_it_is_missing() {
     (schema.gaps, schema.columns[0].holds) = (Gaps::Filled, Kind::Binned(bins));
     schema.columns.truncate(1);
     let rows = encode("cholesterol,label\n10,no\n30,no\n70,no\nNA,no\n", &schema).unwrap().0;
-    // The ramps run from -1 to 1, and their offsets are -0.5 and 0.5.
-    assert_eq!(rows.features, [-4.0, -1.5, -0.5, -2.0, -0.5, -0.5, 2.0, 0.5, 1.0, 0.0, 0.0, 0.0]);
+    // The ramps run from -1 to 1, and their offsets are -0.5 and 0.5. The first value is clamped to three scales.
+    assert_eq!(rows.features, [-3.0, -1.5, -0.5, -2.0, -0.5, -0.5, 2.0, 0.5, 1.0, 0.0, 0.0, 0.0]);
 }
 
 #[test]

@@ -13,6 +13,7 @@ pub(super) fn changes(draw: &mut Draw) {
     let stays = |peer: &usize| {
         let is_lost = |(_, fault): &(Time, Fault)| matches!(fault, Fault::Restore { peer: of, .. } | Fault::Unreadable { peer: of } | Fault::Miscompute { peer: of } if of == peer);
         setup.peers[*peer].lie.is_none()
+            && !draw.is_cut_off(*peer)
             && !setup.faults.iter().any(is_lost)
             && commands.iter().all(|give| give.peer != *peer)
     };
