@@ -153,7 +153,7 @@ SPEEDUP = {
         for name, speeds in (("four", "1,0.5,0.35,0.2"), ("eight", "1" + ",0.15" * 7))
     },
     "whole-job": Part(
-        "Four real nodes finish a scale model of a LoRA job twice as fast as one, and within 25% of their plan.",
+        "Four real nodes finish a scale model of a LoRA job 2.5 times as fast as one, and within 25% of their plan.",
         command(
             "driftless-measure whole-job",
             r"^(\w+) tokens: alone {alone} min, together {together} min, planned {planned} min, speedup {speedup},"

@@ -19,7 +19,7 @@ PROGRAMS = cargo("build", "--bins", "--test=end_to_end")
 BUILD = cargo("build", "--bins", "--tests", "--examples")
 MISHAPS = ["env", f"PYTHONPATH={ROOT / 'tests'}", str(PYTHON / "python"), "-m", "mishaps"]
 # python/tests/test_mishaps.py says what these seeds must draw.
-MISHAP_SEEDS, MISHAP_SECONDS = (1729, 10750), 10
+MISHAP_SEEDS, MISHAP_SECONDS = (84522, 834), 10
 MODES = {
     "quick": "only the lints and the fast tests",
     "unit": "the unit tests of the crate in the following folder, built incrementally, with `cargo test`'s arguments",

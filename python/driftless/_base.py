@@ -110,7 +110,8 @@ class _Product(torch.autograd.Function):
 
 def load_base(model: Any, path: str, device: torch.device) -> None:
     """Fills a model that has adapters and no values yet. The file's tensors go to the device one at a time."""
-    with safe_open(path, framework="pt") as file:
+    # Linux refuses to map a file that is larger than its memory and swap.
+    with safe_open(path, framework="pt", backend="pread") as file:
         names, loaded = set(file.keys()), dict[str, torch.Tensor]()
         embedding = next(name for name, one in model.named_modules() if one is model.get_input_embeddings())
 

@@ -1,6 +1,6 @@
 """The commands that the `driftless` program runs in this package. Their last line is a result in JSON.
 
-They load no code from a model's folder, and the program has already downloaded what they read.
+The program has already downloaded what they read.
 """
 
 import argparse
@@ -11,13 +11,15 @@ from typing import Any
 import torch
 from peft import PeftModel
 from safetensors import safe_open
-from safetensors.torch import save_file
+from safetensors.torch import load_file, save_file
 
 from driftless import _adapters, _finetune, _language, _saving
 from driftless._connection import Connection
+from driftless._device import choose_device, named_gpu
 from driftless._finetune import Dataset, Trainer
 from driftless._group import Group
 from driftless._member import Member
+from driftless._memory import Budget
 from driftless._node import ParentNode
 from driftless._parameters import Parameters
 from driftless._peer import Peer
@@ -46,21 +48,24 @@ def _read_samples(path: str, context: int) -> Dataset:
     return Dataset(training, validation, has_answers, end_token, None, context)
 
 
-def describe(arguments: argparse.Namespace, settings: Settings) -> dict[str, Any]:
+def _settings(arguments: argparse.Namespace) -> Settings:
+    device = choose_device(named_gpu(arguments.gpu) if arguments.gpu else arguments.device)
+    # This caps the allocator until the node states its budget.
+    Budget(device)
+    return Settings(device, arguments.tokens_per_pass, arguments.precision, arguments.compile)
+
+
+def describe(arguments: argparse.Namespace) -> dict[str, Any]:
     """Writes the initial parameters and the shared samples of a new session to the folder `out`."""
-    base = Pretrained(arguments.model, runs_code=False)
-    _finetune.check_memory(arguments, base, settings.device)
-    data = _finetune.read_dataset(arguments, base, arguments.validation)
-    trainer = Trainer(arguments, settings, base, data, is_whole=True)
-    trainer.validate("before")
+    settings, base = _settings(arguments), Pretrained(arguments.model, arguments.trust_remote_code)
+    spare = _finetune.check_memory(arguments, base, settings.device)
+    data = _finetune.read_dataset(arguments, base, arguments.validation, spare)
+    trainer = Trainer(arguments, settings, base, data)
+    trainer.check()
     parameters = Parameters.of(trainer.model, [trainer.optimizer], (), ())
-    fingerprint = None if arguments.private else _finetune.samples_fingerprint(arguments, base, data)
-    parameters.initial(False, arguments.private, True, True, fingerprint)(Path(arguments.out, "tensors.safetensors"))
+    parameters.initial(False, arguments.private, True, True)(Path(arguments.out, "tensors.safetensors"))
     if not arguments.private:
         _write_samples(data, Path(arguments.out, "samples.safetensors"))
-    config, trained = base.config.get_text_config(), sum(one.numel() for one in parameters.trained.values())
-    width = getattr(config, "hidden_size", 0)
-    hidden = getattr(config, "intermediate_size", None)
     return {
         "samples": len(data.training),
         "has_answers": data.has_answers,
@@ -68,16 +73,14 @@ def describe(arguments: argparse.Namespace, settings: Settings) -> dict[str, Any
         "context": data.context,
         "learning_rate": trainer.peak_rate,
         "frozen_bytes": int(_finetune.weight_bytes(arguments, base, is_narrow=True)) if arguments.lora else 0,
-        "trained": trained,
-        "layers": getattr(config, "num_hidden_layers", 0),
-        "width": width,
-        "hidden": hidden if isinstance(hidden, int) else 4 * width,
+        "trained": sum(one.numel() for one in parameters.trained.values()),
+        **base.sizes._asdict(),
     }
 
 
-def train(arguments: argparse.Namespace, settings: Settings) -> None:
+def train(arguments: argparse.Namespace) -> None:
     """Trains a session of the node that has started this process, until that closes it."""
-    node = ParentNode(arguments.dir, arguments.session)
+    settings, node = _settings(arguments), ParentNode(arguments.dir, arguments.session)
 
     def attach() -> tuple[ParentNode, Connection | None]:
         return node, node.connect()
@@ -85,13 +88,13 @@ def train(arguments: argparse.Namespace, settings: Settings) -> None:
     if arguments.model is None:
         _language.train_to_end(Member(Group(), attach), settings)
         return
-    base = Pretrained(arguments.model, runs_code=False)
+    base = Pretrained(arguments.model, arguments.trust_remote_code)
     _finetune.check_memory(arguments, base, settings.device)
     if arguments.samples:
         data = _read_samples(arguments.samples, arguments.context)
     else:
         data = _finetune.read_dataset(arguments, base, arguments.validation)
-    trainer = Trainer(arguments, settings, base, data, is_whole=True)
+    trainer = Trainer(arguments, settings, base, data)
     parameters = Parameters.of(trainer.model, [trainer.optimizer], (), ())
     with Peer(Group(), parameters, [trainer.optimizer], attach) as peer:
         trainer.prepare(peer)
@@ -102,9 +105,19 @@ def train(arguments: argparse.Namespace, settings: Settings) -> None:
 
 
 def merge(arguments: argparse.Namespace) -> None:
-    """Writes the weights and the configuration of a model with its adapter to the folder `out`."""
-    base = Pretrained(arguments.model, runs_code=False)
-    model = _adapters.merged(PeftModel.from_pretrained(base.load("auto"), arguments.adapter, torch_device="cpu"))
+    """Writes the weights and the configuration of a model, with its `trained` tensors, to the folder `out`."""
+    base, whole = (
+        Pretrained(arguments.model, arguments.trust_remote_code),
+        Path(arguments.trained, "trained.safetensors"),
+    )
+    if whole.exists():
+        model = base.load(torch.float32)
+        model.load_state_dict(load_file(whole), strict=False)
+    else:
+        model = PeftModel.from_pretrained(base.load("auto"), arguments.trained, torch_device="cpu")
+        if arguments.base_bits:
+            _adapters.quantize(model, arguments.base_bits, torch.device("cpu"))
+        model = _adapters.merged(model)
     if arguments.dtype:
         model.config.dtype = _DTYPES[arguments.dtype]
         model.to(model.config.dtype)

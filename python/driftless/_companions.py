@@ -5,13 +5,9 @@ A model's folder may hold anything, and its result may be published, so only fil
 """
 
 import json
-import os
 import shutil
 from pathlib import Path
 from typing import Any
-
-from huggingface_hub import snapshot_download
-from transformers.utils.hub import cached_file
 
 from driftless._errors import DriftlessError, logger
 
@@ -26,18 +22,6 @@ OF_TOKENIZER = [
 ]
 # Fields in which transformers notes where it has found a file.
 _PATHS = ("_name_or_path", "name_or_path", "tokenizer_file", "special_tokens_map_file", "vocab_file", "merges_file")
-
-
-def folder_of(name: str, revision: str | None) -> Path:
-    """The model's folder. For a name on the Hub, that is in the cache, and has the companion files afterwards."""
-    if os.path.isdir(name):
-        return Path(name)
-    try:
-        snapshot_download(name, revision=revision, allow_patterns=[*OF_TOKENIZER, *OF_PROCESSOR, *LICENCES])
-    except Exception as error:
-        # The kinds of error depend on the version of the Hub's client, and the cache may have enough to train.
-        logger.warning("warning: the result will have only the cached companion files of %s: %s", name, error)
-    return Path(str(cached_file(name, "config.json", revision=revision))).parent
 
 
 def copy(source: Path, target: Path, patterns: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Chooses the device of `python -m driftless`, and knows which types it multiplies natively."""
+"""Chooses the device of the package's trainer, and knows which types it multiplies natively."""
 
 import os
 import platform
@@ -13,10 +13,9 @@ _BUILDS = "https://pytorch.org/get-started/locally/"
 _OLDEST_PYTORCH = "2.7"
 
 
-def choose_device(name: str | None, has_built_in_engine: bool) -> torch.device:
+def choose_device(name: str | None) -> torch.device:
     """The named device, or the accelerator, or else the CPU with a warning."""
-    other = " Or use `driftless join`, whose built-in engine needs no CUDA and is faster on a CPU."
-    remedies = _remedy() + other * has_built_in_engine
+    remedies = _remedy()
     try:
         device = torch.device(name or torch.accelerator.current_accelerator(check_available=True) or "cpu")
     except RuntimeError as error:

@@ -1,9 +1,6 @@
 """Fine-tunes any causal language model of transformers, with the dataset formats and defaults of `driftless new`."""
 
 import argparse
-import contextlib
-import gc
-import hashlib
 import json
 import math
 import subprocess
@@ -16,25 +13,22 @@ import torch
 from peft import LoraConfig, get_peft_model
 
 from driftless import _adapters, _companions, _saving
-from driftless._errors import DriftlessError, logger
+from driftless._errors import DriftlessError
 from driftless._memory import Budget
-from driftless._opening import has_built_in_model, options_of, script_folder
-from driftless._parameters import dataset_fingerprint, fingerprint
+from driftless._opening import script_folder
 from driftless._passes import IGNORED, Sequences
-from driftless._peer import Peer, create, join
+from driftless._peer import Peer
 from driftless._pretrained import OWN_SCRIPT, Pretrained, freeze_other_modalities
 from driftless._program import error_in, flags, program
 from driftless._steps import Settings, Steps, adamw
 
 _UNLEARNED = 1 << 31
-_LONGEST_CONTEXT = 2048
+# The context grows beyond this only for long conversations.
+_USUAL_CONTEXT = 2048
 # The most sequences that the validation loss is measured on.
 _VALIDATED = 64
 # The tokens with which a model is checked for being causal.
 _PROBED = 16
-_MISMATCH = "this model is not the session's"
-# With this call, a chat template such as Llama 3.2's writes today's date into each prompt.
-_DATE_CALL = "strftime_now("
 
 
 class Dataset(NamedTuple):
@@ -57,12 +51,9 @@ def _as_flag(held_out: dict[str, float] | None) -> str:
 
 
 def _samples(
-    arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None, is_dated: bool = True
+    arguments: argparse.Namespace, base: Pretrained, context: int, validation: str | None
 ) -> Iterator[dict[str, Any]]:
-    """The samples as the program reads and tokenizes them. Its notes go to the terminal.
-
-    Unless the reading `is_dated`, it prints nothing, and a template gets a date's format in place of the date.
-    """
+    """The samples as the program reads and tokenizes them. Its notes go to the terminal."""
     with (
         tempfile.TemporaryDirectory() as folder,
         tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as notes,
@@ -72,8 +63,6 @@ def _samples(
         # The tokens do not depend on how the weights are stored.
         config = Path(folder, "config.json")
         _companions.write(config, _companions.read(config) | {"quantization_config": None})
-        for path in () if is_dated else Path(folder).rglob("*.jinja"):
-            path.write_bytes(path.read_bytes().replace(_DATE_CALL.encode(), b"("))
         if not any(Path(folder, name).exists() for name in ("tokenizer.json", "merges.txt")):
             raise DriftlessError(f"transformers cannot save this model's tokenizer as a tokenizer.json. {OWN_SCRIPT}")
         options = {"dir": arguments.dir, "from": folder, "context": context, "column": arguments.column}
@@ -84,11 +73,11 @@ def _samples(
         notes.seek(0)
         if preview.returncode != 0:
             raise DriftlessError(error_in(notes.read()) or "the dataset could not be read")
-        if is_dated:
-            print(notes.read(), end="", flush=True)
+        print(notes.read(), end="", flush=True)
 
 
-def _dataset(samples: Iterator[dict[str, Any]], context: int) -> Dataset:
+def _dataset(samples: Iterator[dict[str, Any]], least: int, most: int) -> Dataset:
+    """Its context holds the longest conversation, within these bounds."""
     answers: list[list[torch.Tensor]] = [[], []]
     documents: list[list[torch.Tensor]] = [[], []]
     end_token = held_out = None
@@ -98,7 +87,7 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> Dataset:
         # The flag of a token that is not learned becomes its sign.
         tokens = torch.tensor(sample["tokens"]).to(torch.int32)
         (documents if sample["is_document"] else answers)[sample["is_validation"]].append(tokens)
-    splits = []
+    splits, context = [], min(most, max([least, *map(len, answers[0])]))
     for whole, joined in zip(answers, documents, strict=True):
         windows = torch.cat(joined).split(context) if joined else ()
         splits.append([one for one in (*(one[:context] for one in whole), *windows) if (one[1:] >= 0).any()])
@@ -111,29 +100,14 @@ def _dataset(samples: Iterator[dict[str, Any]], context: int) -> Dataset:
     return Dataset(training, validation, bool(answers[0]), end_token, held_out, context)
 
 
-def read_dataset(arguments: argparse.Namespace, base: Pretrained, validation: str | None) -> Dataset:
-    positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _LONGEST_CONTEXT
-    context = arguments.context or min(positions, _LONGEST_CONTEXT)
-    return _dataset(_samples(arguments, base, context, validation), context)
-
-
-def samples_fingerprint(arguments: argparse.Namespace, base: Pretrained, data: Dataset) -> str:
-    """A hash of the training samples in their order, which is the same on every day."""
-    if data.has_answers and _DATE_CALL in str(base.tokenizer.chat_template):
-        validation = data.held_out or arguments.validation
-        data = _dataset(_samples(arguments, base, data.context, validation, is_dated=False), data.context)
-    return hashlib.sha256("".join(map(fingerprint, data.training)).encode()).hexdigest()
-
-
-def _check_dataset(arguments: argparse.Namespace, base: Pretrained, data: Dataset, peer: Peer) -> None:
-    """Private sessions and those of earlier releases have no fingerprint to compare with."""
-    expected = dataset_fingerprint(peer._member.description)
-    if expected and expected != samples_fingerprint(arguments, base, data):
-        raise DriftlessError(
-            "these training samples differ from those that the session was created with. Pass the same --data, in the "
-            "same order, with the same --column, --context and tokenizer. For each peer to train on its own data, "
-            "create a session with --private"
-        )
+def read_dataset(arguments: argparse.Namespace, base: Pretrained, validation: str | None, spare: float = 0) -> Dataset:
+    """Without --context, one sequence may take half of the `spare` memory."""
+    positions = getattr(base.config.get_text_config(), "max_position_embeddings", None) or _USUAL_CONTEXT
+    least, (layers, width, hidden) = arguments.context or min(positions, _USUAL_CONTEXT), base.sizes
+    # With recomputation, a token takes the input of each block and the activations of one, in 16 bits.
+    fitting = spare / 2 / max(1, 2 * (layers * width + 8 * hidden))
+    most = arguments.context or int(max(least, min(positions, fitting)))
+    return _dataset(_samples(arguments, base, most, validation), least, most)
 
 
 def _batch(samples: list[torch.Tensor]) -> Sequences:
@@ -163,10 +137,10 @@ def weight_bytes(arguments: argparse.Namespace, base: Pretrained, is_narrow: boo
     return sum(sizes.values())
 
 
-def check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.device) -> None:
-    """Compares the weights alone with the budget, before they are downloaded or read."""
+def check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.device) -> float:
+    """Compares the weights alone with the budget, before they are read. Returns the bytes that they leave."""
     if hasattr(base.config, "quantization_config"):
-        return
+        return 0
     weights = weight_bytes(arguments, base, is_narrow=bool(arguments.lora) and device.type != "cpu")
     budget = Budget(device, {"limit": _memory_limit(arguments)})
     try:
@@ -175,27 +149,22 @@ def check_memory(arguments: argparse.Namespace, base: Pretrained, device: torch.
         if arguments.base_bits == 4:
             raise
         raise DriftlessError(f"{error}. A session with --lora --base-bits 4 needs the least") from error
+    # Without LoRA, each weight also has a gradient and two moments.
+    return budget.target - budget.held() - weights * (1 if arguments.lora else 4)
 
 
 class Trainer:
-    """The model as a session trains it.
+    """The model as a session trains it."""
 
-    In a session of an earlier release, which is not `is_whole`, that is what AutoModelForCausalLM loads, with adapters
-    on all its linear layers and nothing else.
-    """
-
-    def __init__(
-        self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: Dataset, is_whole: bool
-    ) -> None:
+    def __init__(self, arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: Dataset) -> None:
         self._arguments, self._base, self.data, self._device = arguments, base, data, settings.device
         # Frozen weights may keep their precision, which is slow on most CPUs.
         is_narrow = arguments.lora and self._device.type != "cpu"
-        self.model = base.load("auto" if is_narrow or arguments.base_bits else torch.float32, is_whole)
-        self.differs_from_earlier = is_whole and base.is_multimodal
-        if self.differs_from_earlier:
+        self.model = base.load("auto" if is_narrow or arguments.base_bits else torch.float32)
+        if base.is_multimodal:
             freeze_other_modalities(self.model)
         if arguments.lora:
-            self._add_adapters(base, is_whole)
+            self._add_adapters(base)
         if arguments.base_bits:
             _adapters.quantize(self.model, arguments.base_bits, self._device)
             self.model = self.model if is_narrow else self.model.float()
@@ -204,20 +173,19 @@ class Trainer:
         trained = [tensor for tensor in self.model.parameters() if tensor.requires_grad]
         self.optimizer = adamw(trained, self._device, lr=self.peak_rate, weight_decay=0.01)
 
-    def _add_adapters(self, base: Pretrained, is_whole: bool) -> None:
+    def _add_adapters(self, base: Pretrained) -> None:
         rank, choices = self._arguments.lora, dict[str, Any]()
-        if is_whole and (layers := _adapters.unadapted_layers(self.model)):
+        if layers := _adapters.unadapted_layers(self.model):
             choices["exclude_modules"] = layers
-        if is_whole and (rows := _adapters.untrained_rows(self.model, base.tokenizer, self.data.end_token)):
+        if rows := _adapters.untrained_rows(self.model, base.tokenizer, self.data.end_token):
             choices["trainable_token_indices"] = rows
             tokens = base.tokenizer.convert_ids_to_tokens(next(iter(rows.values())))
             print(f"the model has not learned its chat template, so the rows of {tokens} are trained too")
-        self.differs_from_earlier |= bool(choices)
         config = LoraConfig(r=rank, lora_alpha=2 * rank, target_modules="all-linear", **choices)
         # With a task type, AutoPeftModel would load only the language model of a multimodal one.
         config.task_type = None if base.is_multimodal else "CAUSAL_LM"
         try:
-            self.model = get_peft_model(self.model, config, revision=base.revision)
+            self.model = get_peft_model(self.model, config)
         except ValueError as error:
             raise DriftlessError(f"PEFT cannot adapt {base.name}, so try it without --lora: {error}") from error
 
@@ -231,25 +199,16 @@ class Trainer:
             count += int((targets >= 0).sum())
         return (total / count, len(samples)) if count else None
 
-    def validate(self, when: str) -> None:
+    def check(self) -> None:
+        """Prints the validation loss, and refuses a model that cannot learn to continue a text."""
         try:
             if measured := self.validation_loss():
-                print(f"validation loss {when}: {measured[0]:.4f}", flush=True)
+                print(f"validation loss before: {measured[0]:.4f}", flush=True)
             if self._steps.sees_later_tokens(self.data.training[0][:_PROBED].long() % _UNLEARNED):
                 reason = "this model sees the tokens that it should predict, so training it would be meaningless"
                 raise DriftlessError(f"{reason}. {OWN_SCRIPT}")
         except (AttributeError, NotImplementedError, TypeError, ValueError) as error:
             raise DriftlessError(f"this model cannot run on text alone ({error}). {OWN_SCRIPT}") from error
-
-    def open(self, options: dict[str, Any]) -> Peer:
-        arguments, data, options = self._arguments, self.data, {**options, "dir": self._arguments.dir}
-        if arguments.join:
-            return join(arguments.join, self.model, self.optimizer, script=not options.get("follow"), **options)
-        options |= {"epochs": arguments.epochs or (3 if data.has_answers else 1), "batch_size": arguments.batch}
-        options["validation"] = None if data.held_out == "last" else arguments.validation or data.held_out
-        if not options.get("private"):
-            options["_dataset_fingerprint"] = samples_fingerprint(arguments, self._base, data)
-        return create(arguments.name, self.model, self.optimizer, dataset_size=len(data.training), **options)
 
     def prepare(self, peer: Peer) -> None:
         """Adopts the session's validation set, and stores what an export needs."""
@@ -259,10 +218,6 @@ class Trainer:
         if description and not is_own_choice and data.held_out not in (None, _as_flag(description.get("validation"))):
             print("the session has another validation set, so the dataset is read again")
             data = self.data = read_dataset(arguments, base, _as_flag(description.get("validation")))
-        if arguments.data:
-            _check_dataset(arguments, base, data, peer)
-        if not base.is_whole(self.model):
-            logger.warning("warning: an earlier release has created this session, so it has only the language model")
         if data.has_answers and data.end_token is not None and any(data.end_token in one for one in data.training):
             _saving.stop_at(data.end_token, self.model, base.tokenizer)
         _saving.prepare_exports(self.model, base, script_folder(peer._member.node))
@@ -276,63 +231,3 @@ class Trainer:
         for batch in peer.batches(self.data.training, collate_fn=_batch):
             self.optimizer.param_groups[0]["lr"] = self.peak_rate * _rate(peer.progress)
             peer.step(self._steps.take(batch, [self.optimizer], clip=1.0))
-
-
-def _open(
-    arguments: argparse.Namespace, settings: Settings, base: Pretrained, data: Dataset, options: dict[str, Any]
-) -> tuple[Trainer, Peer]:
-    """Only a session's tensors show whether an earlier release has created it, so its model is tried second."""
-    trainer = Trainer(arguments, settings, base, data, is_whole=True)
-    trainer.validate("before")
-    try:
-        return trainer, trainer.open(options)
-    except DriftlessError as error:
-        if not (mismatch := str(error)).startswith(_MISMATCH):
-            raise
-    if trainer.differs_from_earlier and not arguments.base_bits:
-        del trainer
-        gc.collect()
-        with contextlib.suppress(DriftlessError):
-            trainer = Trainer(arguments, settings, base, data, is_whole=False)
-            return trainer, trainer.open(options)
-    raise DriftlessError(f"{mismatch}\nAll peers need the same --from, --lora and --base-bits")
-
-
-def _validation(arguments: argparse.Namespace) -> str | None:
-    """The value of --validation. Sessions of earlier releases hold out the last tenth."""
-    before = None if arguments.join else options_of(arguments.dir, arguments.name)
-    is_earlier = before is not None and "validation" not in before
-    return arguments.validation or ("last" if is_earlier else None)
-
-
-def _output_folder(arguments: argparse.Namespace) -> Path:
-    out = Path(arguments.out or f"{arguments.name or 'finetuned'}-{'adapter' if arguments.adapters else 'model'}")
-    if out.exists() and not arguments.out:
-        raise DriftlessError(f"{out} exists; name it with --out to replace its model, or name another folder")
-    _saving.check_folder(out, arguments.model)
-    return out
-
-
-def run(arguments: argparse.Namespace, settings: Settings, options: dict[str, Any]) -> None:
-    """Trains until the session ends, and saves the result. `options` are further ones of `create` or `join`."""
-    if (arguments.adapters or arguments.base_bits) and not arguments.lora:
-        raise DriftlessError("--adapters and --base-bits need --lora")
-    out = _output_folder(arguments)
-    if arguments.join and has_built_in_model(arguments.join, {**options, "dir": arguments.dir}):
-        raise DriftlessError("this session needs neither --from nor --data; join it with `driftless join INVITATION`")
-    base = Pretrained(arguments.model)
-    check_memory(arguments, base, settings.device)
-    data = read_dataset(arguments, base, _validation(arguments))
-    trainer, peer = _open(arguments, settings, base, data, options)
-    with peer:
-        trainer.prepare(peer)
-        if not arguments.join:
-            print(f"invitation: {peer.invitation}", flush=True)
-        trainer.train(peer)
-    if not peer.is_complete:
-        print("the session has stopped on this peer; the same command resumes")
-        return
-    trainer.validate("after")
-    _saving.save(trainer.model, base, out, arguments.adapters)
-    result = "adapter" if arguments.adapters else "model"
-    print(f"the session is complete with digest {peer.digest}, and its {result} is in {out}")

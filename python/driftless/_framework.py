@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, TypeVar
 
 import torch
@@ -14,6 +15,7 @@ from driftless import _peer
 from driftless._errors import DriftlessError
 from driftless._group import Group
 from driftless._optimizers import Optimizers
+from driftless._rows import training_rows
 from driftless._validation import Report
 
 Self = TypeVar("Self", bound="Callback")
@@ -30,12 +32,24 @@ class Run:
     loader: Any
     # The samples of one optimizer step on one rank.
     batch: int
-    # The samples of its whole run, if that has a limit.
-    samples: int | None
+    # The steps of its whole run and of one pass over the loader, if those have an end.
+    steps: int | None
+    pass_steps: int | None
+    # The most steps that it can take, and those that it has taken before a checkpoint of its own.
+    max_steps: int | None
+    resumed_at: int
     # The batches of one epoch, if the framework limits them.
     batches: int | None = None
-    # Whether its length is a number of epochs, and it can train on if the other sites make those longer.
-    counts_epochs: bool = False
+    tokenizer: Any = None
+
+    @property
+    def samples(self) -> int | None:
+        return self.steps and self.steps * self.batch * Group().size
+
+    @cached_property
+    def counted_rows(self) -> int | None:
+        """A lone site has the session's length only if it then states the same rows."""
+        return training_rows(self.loader, self.batches, self.samples, Group().gather)
 
     @property
     def rows(self) -> int | None:
@@ -53,7 +67,8 @@ class Callback:
         self._metric_names = {metrics} if isinstance(metrics, str) else set(metrics)
         self.peer: _peer.Peer | None = None
         self._steps: Iterator[object] = iter(())
-        self._has_step = False
+        self._has_step = self._is_reseeded = False
+        self._max_steps: int | None = None
         self._validation = contextlib.ExitStack()
         self._report: Report | None = None
 
@@ -71,11 +86,15 @@ class Callback:
             given = {"dataset_size": run.rows or run.samples, **options}
             if given["dataset_size"] is None or (run.rows is None and not private):
                 raise DriftlessError("a streaming dataset needs private=True, and max_steps or dataset_size")
+            per_pass = (run.pass_steps or 0) * run.batch * Group().size
             if given.get("epochs") is None:
-                given["_counts_epochs"] = (
-                    run.counts_epochs and bool(run.rows and run.samples) and "stop_at" not in given
-                )
+                given["_counts_epochs"] = bool(not run.max_steps and run.rows and run.steps) and "stop_at" not in given
                 given.setdefault("stop_at", run.samples)
+                if private and given["_counts_epochs"] and "dataset_size" not in options:
+                    given["_counted_rows"] = run.counted_rows
+            elif run.rows and per_pass >= run.rows + run.batch * Group().size:
+                # The sampler makes several samples of each row.
+                given["stop_at"] = given.pop("epochs") * per_pass
             peer = _peer.create(name, run.model, run.optimizers, batch_size=run.batch, private=private, **given)
             if peer.invitation:
                 print(peer.invitation, flush=True)
@@ -106,19 +125,42 @@ class Callback:
         is_shared = peer._member.description.get("samples") is not None
         if is_shared:
             peer._length(run.loader.dataset)
-        if not peer._reseed(run.loader):
+        peer._compare_data(getattr(run.loader, "dataset", None), run.tokenizer)
+        if run.resumed_at and peer._member.is_first_run:
+            raise DriftlessError(
+                f"this session cannot begin at step {run.resumed_at}; load the weights of the trainer's checkpoint, "
+                "and leave the checkpoint out"
+            )
+        self._max_steps, peer._own_length = run.max_steps, run.steps
+        if run.max_steps and peer._total_steps:
+            peer._max_taken = run.max_steps - run.resumed_at
+        self._check_length(peer)
+        self._is_reseeded = not peer._keeps_order and peer._reseed(run.loader)
+        if not peer._keeps_order and not self._is_reseeded:
             if is_shared:
                 raise DriftlessError(
                     "all peers would train on the same batches; shuffle the data, as with shuffle=True"
                 )
             peer._warn("the data is not shuffled, so sites with the same data, and a restart, repeat the same batches")
-        rows = peer._count_rows(run.loader, run.batches, run.samples) if peer._is_site else run.rows or 1
+        rows = run.rows or 1
+        if peer._is_site:
+            rows = vars(run).get("counted_rows") or peer._count_rows(run.loader, run.batches, run.samples)
         self._steps = peer._paced(rows)
         return peer
+
+    def _check_length(self, peer: _peer.Peer) -> None:
+        if self._max_steps and (total := peer._total_steps or 0) > self._max_steps and not peer._was_complete:
+            raise DriftlessError(
+                f"this trainer stops after {self._max_steps} steps, and would miss the end of the session; run it with "
+                f"max_steps={total}"
+            )
 
     def _wait(self) -> bool:
         """Waits until the session wants another step. Returns False once it has ended."""
         self._has_step = next(self._steps, None) is not None
+        if self.peer is not None and self._has_step:
+            # The end of a private session can move when a site adds its rows.
+            self._check_length(self.peer)
         return self._has_step
 
     def _step(self, loss: torch.Tensor | float) -> bool:

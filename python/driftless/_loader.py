@@ -27,15 +27,15 @@ def sampler_of(loader: Any) -> Any:
 
 def reseed(sampler: Any, seed: int) -> bool:
     """Gives this run an order of its own. Returns False if the sampler does not shuffle."""
-    if hasattr(sampler, "initial_seed"):
-        sampler.initial_seed = seed
-    elif hasattr(sampler, "generator"):
-        sampler.generator = torch.Generator().manual_seed(seed)
-    elif getattr(sampler, "shuffle", False):
-        sampler.seed = seed
-    else:
+    if not getattr(sampler, "shuffle", True):
         return False
-    return True
+    # A sampler may seed its generator anew in each epoch.
+    names = [name for name in ("initial_seed", "seed") if isinstance(getattr(sampler, name, None), int)]
+    for name in names:
+        setattr(sampler, name, seed)
+    if hasattr(sampler, "generator"):
+        sampler.generator = torch.Generator().manual_seed(seed)
+    return bool(names) or hasattr(sampler, "generator")
 
 
 def options_of(loader: DataLoader[Any]) -> dict[str, Any]:

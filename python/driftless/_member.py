@@ -54,7 +54,7 @@ class Member:
         description = group.lead(describe)
         self.description: dict[str, Any] = description or {}
         self.has_ended = self.is_complete = description is None
-        self.has_begun = self.resumed = False
+        self.has_begun = self.resumed = self.is_first_run = False
         self._fresh: Sequence[torch.optim.Optimizer] = ()
         self._scales: list[RateScale] = []
         self._drift = Drift((), ())
@@ -63,6 +63,8 @@ class Member:
         self._last_loss, self.rate_factor = 0.0, 1.0
         self._skipped = 0
         self.unsent_steps = 0
+        # Whether no step has been taken since the node last read parameters.
+        self.has_just_sent = True
         self._metrics: Metrics | None = None
         # Whether the script has read the pooled metrics, and whether those of its final report have yet to arrive.
         self._are_metrics_used = self._is_answer_due = False
@@ -80,7 +82,7 @@ class Member:
         self._fresh_states = [FreshState(optimizer) for optimizer in optimizers]
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters, optimizers)
         if not self.has_ended:
-            is_new = not self.group.lead(lambda: has_taken_part(self.node))
+            self.is_first_run = is_new = not self.group.lead(lambda: has_taken_part(self.node))
             parameters.arrange(self.description, not is_new)
             if self.description.get("statistics") and self.description.get("samples") is None:
                 self._withheld = Withheld(parameters, self.description, self.group, is_new)
@@ -129,6 +131,7 @@ class Member:
                     return command, is_written
                 case "read":
                     self.unsent_steps *= command["start"] > 0
+                    self.has_just_sent = True
                     self._staging.read(command["start"], command["end"], self._send)
                 case "write" | "add" as kind:
                     self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")
@@ -238,6 +241,16 @@ class Member:
         for scale in self._scales:
             scale.warm_up()
 
+    def keep(self) -> Callable[[], None]:
+        """Returns a function that takes back the steps from now on."""
+        put_back = self._parameters.keep()
+
+        def take_back() -> None:
+            put_back()
+            self._drift.forget()
+
+        return take_back
+
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
         if self._withheld is not None:
@@ -251,7 +264,7 @@ class Member:
             # A GradScaler has skipped the step.
             self._parameters.repair_statistics()
             means = array("f", (mean if math.isfinite(mean) else self._last_loss for mean in means))
-        self._last_loss = means[-1]
+        self._last_loss, self.has_just_sent = means[-1], False
         self._normalization.after_steps(len(means))
         self._send({"request": "losses"}, means.tobytes())
 

@@ -1,4 +1,4 @@
-"""The memory that `python -m driftless` may use.
+"""The memory that the package's trainer may use.
 
 An allocator's error comes too late: NVIDIA's driver for Windows first spills into the system's memory, and the system
 swaps. So the needs are compared with a budget beforehand, and a GPU's allocator is capped.

@@ -95,7 +95,7 @@ class Normalization:
             return
         offsets = []
         for layer, own in pairs:
-            covered = 1 - (1 - layer.momentum) ** self._steps
+            covered = 1 - (1 - (layer.momentum or 1)) ** self._steps
             offsets.append((own - layer.running_mean) / (layer.running_var + layer.eps).sqrt() / covered)
         self._offsets = [old.lerp(new, _LATEST) for old, new in zip(self._offsets or offsets, offsets, strict=True)]
         self._steps = 0

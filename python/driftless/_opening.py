@@ -4,23 +4,21 @@ import base64
 import binascii
 import json
 import os
-import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from driftless._connection import Connection
 from driftless._errors import DriftlessError, logger
 from driftless._node import Node
-from driftless._program import flags, program
+from driftless._program import flags
 from driftless._simulation import node as simulated
 from driftless._simulation import simulated_peer
 
-_NETWORK_OPTIONS = {"listen", "advertise", "bootstrap", "no_upnp", "upnp", "stun", "proxy"}
 # The options of `driftless run`. Only these can change after a session was created.
 _NODE_OPTIONS = {
-    *_NETWORK_OPTIONS,
+    *("listen", "advertise", "bootstrap", "no_upnp", "upnp", "stun", "proxy"),
     *("up", "down", "keep_history", "candidate", "writes_per_day", "folder_moved", "verbose", "tensorboard"),
 }
 _PREFIX = "driftless1-"
@@ -29,10 +27,15 @@ _PREFIX = "driftless1-"
 Opened = tuple[Node, Connection | None]
 
 
-def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Callable[[Path], None]) -> Opened:
-    """Creates the session, or resumes the one with this name."""
+def create(
+    name: str, options: dict[str, Any], ranks: int, save_parameters: Callable[[Path], None], rows: int | None
+) -> Opened:
+    """Creates the session, or resumes the one with this name. Counted `rows` may differ between runs."""
+    counted = {"dataset_size": rows} if rows else {}
+    declines_masks = bool(options.get("private")) and options.get("secure_aggregation") is False
+    implied = {"group_size": ranks, "no_secure_aggregation": declines_masks}
     if simulated_peer():
-        return simulated.create(name, {"group_size": ranks, **options}, _NODE_OPTIONS, save_parameters)
+        return simulated.create(name, implied | options | counted, _NODE_OPTIONS, save_parameters)
     options = dict(options)
     node = Node(options.pop("dir", None), name)
     if name not in node.ids:
@@ -40,7 +43,7 @@ def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Call
         with tempfile.TemporaryDirectory(dir=node.folder) as scratch:
             tensors = Path(scratch, "tensors.safetensors")
             save_parameters(tensors)
-            new_flags = flags({"group_size": ranks, **options})
+            new_flags = flags(implied | options | counted)
             return _start(node, ["new", f"--tensors={tensors}", *new_flags, "--", name], options)
 
     def check(before: dict[str, Any]) -> None:
@@ -59,31 +62,19 @@ def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Call
     return _resume(node, options) or _start(node, ["run", *flags(changeable), node.session], options)
 
 
-def join(invitation: str | os.PathLike[str], options: dict[str, Any], words: Sequence[str] = ()) -> Opened:
-    """Joins the session, or resumes it if it was joined before. `words` are further flags."""
+def join(invitation: str | os.PathLike[str], options: dict[str, Any]) -> Opened:
+    """Joins the session, or resumes it if it was joined before."""
     if simulated_peer():
         return simulated.join(options)
     options = dict(options)
     text = _text_of(invitation)
     node = Node(options.pop("dir", None), _session_of(text))
-    arguments, options = ["join", "-", *flags(options), *words], {**options, "flags": list(words)}
-    return _resume(node, options) or _start(node, arguments, options, secret=text)
+    return _resume(node, options) or _start(node, ["join", "-", *flags(options)], options, secret=text)
 
 
 def _text_of(invitation: str | os.PathLike[str]) -> str:
     is_file = isinstance(invitation, os.PathLike) or os.path.isfile(invitation)
     return Path(invitation).read_text(encoding="utf-8-sig") if is_file else str(invitation)
-
-
-def has_built_in_model(invitation: str, options: dict[str, Any]) -> bool:
-    """Asks the inviter whether the session is one that needs no script. Any failure is left for `join` to report."""
-    text, reaching = _text_of(invitation), {name: options.get(name) for name in ("dir", *sorted(_NETWORK_OPTIONS))}
-    # A proxy's password must not be seen on a command line.
-    if options.get("proxy") or simulated_peer():
-        return False
-    words = [program(), "--json", "join", "-", "--show-terms", "--yes", *flags(reaching)]
-    printed = subprocess.run(words, input=text, capture_output=True, encoding="utf-8", errors="replace").stdout
-    return any(json.loads(line).get("has_built_in_model") for line in printed.splitlines())
 
 
 def _session_of(invitation: str) -> str:
@@ -121,11 +112,28 @@ def _start(node: Node, arguments: list[str], options: dict[str, Any], secret: st
     if connection is not None:
         # A name could be mistaken for another session's id.
         node.session = connection.description["session"][:16]
-        path = _options_path(node)
-        path.parent.mkdir(exist_ok=True)
-        path.with_suffix(".tmp").write_text(json.dumps(_as_stored(options)))
-        path.with_suffix(".tmp").replace(path)
+        store(_options_path(node), _as_stored(options))
     return node, connection
+
+
+def store(path: Path, value: object) -> None:
+    """Replaces a file of JSON in one step."""
+    path.parent.mkdir(exist_ok=True)
+    path.with_suffix(".tmp").write_text(json.dumps(value))
+    path.with_suffix(".tmp").replace(path)
+
+
+def _new_run(node: Node) -> str:
+    return f"in {node.folder}. For a new run, choose another name, or delete this one with `driftless remove`"
+
+
+def compare_data(node: Node, data: dict[str, Any], is_complete: bool) -> None:
+    """A complete session would give a script with other data the old model."""
+    path = script_folder(node) / "data.json"
+    if not is_complete:
+        store(path, data)
+    elif path.exists() and any(data.get(part, one) != one for part, one in json.loads(path.read_text()).items()):
+        raise DriftlessError(f"this script's session was trained to its end on other data {_new_run(node)}")
 
 
 def compare_script(node: Node, script: dict[str, str], is_complete: bool) -> None:
@@ -133,7 +141,7 @@ def compare_script(node: Node, script: dict[str, str], is_complete: bool) -> Non
     path = _options_path(node).with_name("script.json")
     before = json.loads(path.read_text()) if path.exists() else script
     changed = [part for part in script if before.get(part) != script[part]]
-    where = f"in {node.folder}. For a new run, choose another name, or delete this one with `driftless remove`"
+    where = _new_run(node)
     if is_complete and "optimizer" in changed:
         raise DriftlessError(
             f"this script has {script['optimizer']}, but its session was trained to its end with {before['optimizer']} "
@@ -145,9 +153,7 @@ def compare_script(node: Node, script: dict[str, str], is_complete: bool) -> Non
         return
     if "optimizer" in changed:
         logger.warning("resuming with %s a session that had %s %s", script["optimizer"], before["optimizer"], where)
-    path.parent.mkdir(exist_ok=True)
-    path.with_suffix(".tmp").write_text(json.dumps(script))
-    path.with_suffix(".tmp").replace(path)
+    store(path, script)
 
 
 def has_taken_part(node: Node) -> bool:
@@ -166,15 +172,6 @@ def mark_complete(node: Node) -> None:
 
 def script_folder(node: Node) -> Path:
     return node.folder / "sessions" / node.session / "trainer"
-
-
-def options_of(folder: str | None, name: str) -> dict[str, Any] | None:
-    """The options with which the session of this name was created, if it exists."""
-    node = Node(folder, name)
-    if name not in node.ids:
-        return None
-    node.session = node.ids[name]
-    return _stored_options(node)
 
 
 def _options_path(node: Node) -> Path:

@@ -24,9 +24,6 @@ _LISTED = 5
 _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _SMALL, _BUFFER_SHARE = 1 << 14, 64
 _MOST_REST_BYTES = 1 << 28
-# This marks the fingerprint of a shared dataset among those of the buffers. It stands under the name of a trained
-# tensor, which no buffer has, because `driftless export` takes any other name for a tensor that it lacks.
-_OF_DATASET = "dataset:"
 _SAME_LOCAL = "Pass the layers that the creator keeps local, and none that it shares, as in local=[model.head]"
 
 
@@ -51,12 +48,6 @@ def fingerprint(tensor: torch.Tensor) -> str:
     digest = hashlib.sha256(repr(list(whole.shape)).encode())
     digest.update(values.view(torch.uint8).numpy().data)
     return digest.hexdigest()
-
-
-def dataset_fingerprint(description: Mapping[str, Any]) -> str | None:
-    """The one that the creator has stored, if any. It does not bind sites with data of their own."""
-    stored = description.get("constants", {}).values() if description.get("samples") else ()
-    return next((one.removeprefix(_OF_DATASET) for one in stored if one.startswith(_OF_DATASET)), None)
 
 
 def persistent_buffers(model: nn.Module) -> dict[str, torch.Tensor]:
@@ -185,11 +176,11 @@ class Parameters:
         self._shared |= {name for name, one in buffers.items() if id(one) in statistics}
 
     def initial(
-        self, has_local_buffers: bool, is_private: bool, keep: bool, pools_epochs: bool, dataset: str | None = None
+        self, has_local_buffers: bool, is_private: bool, keep: bool, pools_epochs: bool
     ) -> Callable[[Path], None]:
         """Gathers what a session starts from, and returns a function that writes it for `driftless new --tensors`.
 
-        Ranks that do not `keep` it only take part. `dataset` is the fingerprint of a shared dataset.
+        Ranks that do not `keep` it only take part.
         """
         buffers = {} if has_local_buffers else self.buffers()
         buffers = {name: one for name, one in buffers.items() if name in self._shared or not is_private}
@@ -201,8 +192,6 @@ class Parameters:
             elif one.is_floating_point() and one.element_size() <= 4 and one.numel() <= room and one.isfinite().all():
                 statistics[name], room = one, room - one.numel()
         constants = {name: fingerprint(one) for name, one in buffers.items() if name not in statistics}
-        if dataset:
-            constants[min(self.trained)] = _OF_DATASET + dataset
         metadata = {
             "pooled_epochs": json.dumps(pools_epochs),
             "frozen": json.dumps(self.frozen),
@@ -231,7 +220,8 @@ class Parameters:
                 [tensor["name"] for tensor in description.get("statistics", [])], buffers, has_taken_part
             )
         for name, theirs in description.get("constants", {}).items():
-            if not theirs.startswith(_OF_DATASET) and (name not in buffers or fingerprint(buffers[name]) != theirs):
+            # Stored sessions may have the fingerprint of a dataset under a trained tensor's name.
+            if name not in self.trained and (name not in buffers or fingerprint(buffers[name]) != theirs):
                 logger.warning(
                     "the buffer %r differs from the creator's, and is not exchanged. If it is a random constant, seed "
                     "PyTorch alike on all peers before the model is built, and call torch.seed() afterwards",

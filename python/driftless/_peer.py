@@ -6,6 +6,7 @@ import math
 import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
+from fractions import Fraction
 from functools import cached_property
 from types import TracebackType
 from typing import Any, ClassVar
@@ -14,23 +15,25 @@ import torch
 from torch import nn
 from torch.utils.data import DataLoader, Dataset, IterableDataset, Subset
 
-from driftless import _opacus, _opening
+from driftless import _fingerprint, _labels, _length, _opacus, _opening
 from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
-from driftless._length import Length
 from driftless._loader import Epochs, Indices, Loader, Shuffle, options_of, reseed, sampler_of
 from driftless._local import Layers
 from driftless._member import Member
-from driftless._optimizers import Optimizers, adds_noise, rates_of, settings_of, without_wrappers
+from driftless._optimizers import Optimizers, adds_noise, settings_of, without_wrappers
 from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags, warn_of_ignored
 from driftless._randomness import Randomness, global_state
-from driftless._rates import PLATEAU_ADVICE, Schedule, has_plateau_scheduler
 from driftless._rows import dataset_rows, stated_length, stated_rows, training_rows
 from driftless._samplers import Sampling, own_class
+from driftless._schedules import Position, Schedules
 from driftless._simulation import entropy, simulated_peer
 from driftless._validation import Metrics, Report
+
+# A framework that has lost some steps, as by a restart, waits for the end if it runs out of them beyond this progress.
+_NEARLY_DONE = 0.8
 
 
 def create(
@@ -47,6 +50,7 @@ def create(
     shared_buffers: Iterable[str] = (),
     drift_correction: bool = True,
     opacus_limit: _opacus.Limit | None = None,
+    check_labels: bool = True,
     **options: Any,
 ) -> "Peer":
     """Creates a session that starts from the model's parameters, or resumes the session of this name.
@@ -58,6 +62,7 @@ def create(
     other buffers stay local unless every site names them in `shared_buffers`. The other keywords are the options of
     `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`. `drift_correction=False` keeps
     the sites' mean gradients out of their updates. `opacus_limit` is a site's PrivacyEngine, epsilon and delta.
+    `check_labels=False` leaves this script's class lists and vocabulary out of the comparison between peers.
     """
     Peer._close_abandoned(name, options)
     group, (model, optimizers) = Group(), without_wrappers(model, optimizer)
@@ -65,17 +70,19 @@ def create(
     parameters.share(shared_buffers)
     # A callback states its epochs in samples. Opacus fits its noise to the length, which therefore must not grow.
     pools_epochs = options.pop("_counts_epochs", epochs is not None) and not adds_noise(optimizer)
-    dataset = options.pop("_dataset_fingerprint", None)
+    rows = options.pop("_counted_rows", None)
     group.lead(lambda: warn_of_ignored("new", options))
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
     options.setdefault("no_drift_correction", bool(options.get("private")) and not drift_correction)
-    save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs, dataset)
-    peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
-    peer._opacus_limit = opacus_limit
+    save = parameters.initial(local_buffers, bool(options.get("private")), group.rank == 0, pools_epochs)
+    peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save, rows))
+    peer._opacus_limit, peer._checks_labels = opacus_limit, check_labels
     peer._is_creator = (simulated := simulated_peer()) is None or simulated.number == 0
+    if peer._member.is_first_run and not simulated:
+        group.lead(lambda: _labels.announce(peer._member.node))
     has_fixed_end = any(map(options.get, ("equal_weights", "privacy_budget", "privacy_noise")))
-    if pools_epochs and peer._is_site and not has_fixed_end and not simulated_peer():
-        peer._first_length = Length(peer._member.description["stop_at"], options.get("period") is None)
+    if pools_epochs and peer._is_site and not has_fixed_end and not simulated:
+        peer._first_end = peer._member.description["stop_at"]
     return peer._registered(name, options)
 
 
@@ -89,13 +96,15 @@ def join(
     shared_buffers: Iterable[str] = (),
     drift_correction: bool = True,
     opacus_limit: _opacus.Limit | None = None,
+    check_labels: bool = True,
     **options: Any,
 ) -> "Peer":
     """Joins or resumes a session with an invitation, or with a file that contains one.
 
     The model must have the session's tensors, and holds the session's values when this returns. The other keywords
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
-    `drift_correction=False` keeps this site's gradients out of its updates. `opacus_limit` is as for `create`.
+    `drift_correction=False` keeps this site's gradients out of its updates. `opacus_limit` and `check_labels` are
+    as for `create`.
     """
     if not drift_correction:
         withheld = options.get("withhold") or []
@@ -112,7 +121,7 @@ def join(
     group = Group()
     group.lead(lambda: warn_of_ignored("join", options))
     peer = Peer(group, parameters, optimizers, lambda: _opening.join(invitation, options))
-    peer._opacus_limit = opacus_limit
+    peer._opacus_limit, peer._checks_labels = opacus_limit, check_labels
     return peer._registered(invitation, options)
 
 
@@ -138,31 +147,38 @@ class Peer:
         self._upcoming: list[Indices] = []
         self._shuffle: Shuffle | None = None
         self._losses: list[torch.Tensor] = []
-        self._schedules: list[Schedule] = []
+        self._last_loss = torch.zeros((), device="cpu")
+        self._schedules = Schedules(optimizers, self._warn)
         self._warned: set[str] = set()
         # The creator's first run keeps the script's random numbers, so that a lone peer trains as one process would.
         self._is_creator = False
         self._randomness: Randomness | None = None
         self._opacus_limit: _opacus.Limit | None = None
         # Only the creator has this, and only if the end follows the sites' rows.
-        self._first_length: Length | None = None
-        # Whether the script has asked for `total_steps`, or for a loader's length while it had no scheduler yet.
-        self._is_total_used = self._is_epoch_length_used = False
+        self._first_end: int | None = None
+        self._is_total_used = self._checks_labels = self._is_data_compared = False
+        # The steps that the script expects of a whole run, and the most that its framework can still take.
+        self._own_length: int | None = None
+        self._max_taken = math.inf
+        self._passes = 0
+        self._position: Position | None = None
+        # This is set while the steps before the end have too few rows for an update.
+        self._take_back: Callable[[], None] | None = None
         # While the model has the certified weights, this puts the peer's own back.
         self._give_back: Callable[[], None] | None = None
-        self._rows, self._first_rates = 0, rates_of(optimizers)
+        self._rows = 0
         self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
         _opacus.ignore_seeds()
         self._member = member = Member(group, open_session)
-        self._first_epoch = member.description.get("epoch_samples")
         try:
             member.adopt(parameters, optimizers)
             script = {
                 "optimizer": " and ".join(map(settings_of, optimizers)),
                 "initial weights": fingerprint(next(iter(parameters.trained.values()))),
             }
-            was_complete = group.lead(lambda: member.has_ended or _opening.is_complete(member.node))
-            group.lead(lambda: _opening.compare_script(member.node, script, was_complete))
+            self._was_complete = group.lead(lambda: member.has_ended or _opening.is_complete(member.node))
+            group.lead(lambda: _opening.compare_script(member.node, script, self._was_complete))
+            self._schedules.is_first_run = member.is_first_run
             member.load_certified(is_final=False)
             if not member.has_ended:
                 member.keep_rest()
@@ -208,8 +224,7 @@ class Peer:
         Peer._open = {key: peer for key, peer in Peer._open.items() if peer is not self}
         is_stepping, self._give_back = self._is_in_step and self._give_back is None, None
         is_replaced = self._taken > 0 and not is_stepping and self._version != self._parameters.version()
-        for schedule in self._schedules:
-            schedule.remove()
+        self._schedules.remove()
         if error is None and not member.has_ended:
             self._report_unsent()
         member.close(error)
@@ -313,6 +328,11 @@ class Peer:
     @property
     def epoch(self) -> int:
         """The session's current pass over the dataset, counted from 0. Without an end, only this peer's steps count."""
+        self._is_progress_used = True
+        return self._epoch
+
+    @property
+    def _epoch(self) -> int:
         end, rows = self._member.description.get("stop_at"), self._epoch_samples(self._rows)
         if end is None:
             return self._taken * self._samples_per_step // rows
@@ -334,7 +354,7 @@ class Peer:
         if self._member.description and self._total_steps is None:
             raise DriftlessError("a schedule needs a session with an end; create it with epochs or stop_at")
         if not self._is_closed:
-            self._schedules.append(Schedule(scheduler, steps))
+            self._schedules.register(scheduler, steps)
 
     def register_for_checkpointing(self, *objects: Stateful) -> None:
         """Saves and restores these with the optimizer, for example a scheduler and a GradScaler."""
@@ -349,6 +369,7 @@ class Peer:
         the model's parameters may change, as other peers' updates arrive.
         """
         rows, loader = self._length(dataset), Loader(dataset, loader_options)
+        self._compare_data(dataset)
         if self._is_closed and self._member.has_ended:
             self._warn("the first loop over `batches` has run through all epochs; `loader` gives one epoch at a time")
         paced = self._paced(rows, loader, distinct=dataset_rows(dataset) if self._is_site else None)
@@ -357,6 +378,7 @@ class Peer:
     def loader(self, loader: DataLoader[Any]) -> Epochs:
         """Replaces a DataLoader, for a script that loops over epochs. Call `step` after each batch."""
         rows = self._length(loader.dataset, sampler_of(loader))
+        self._compare_data(loader.dataset)
         if self._member.description and loader.batch_size not in (None, self.batch_size):
             raise DriftlessError(f"the loader's batch size is {loader.batch_size}, the session's {self.batch_size}")
         sampling, own = Sampling(loader, self._member.group.size), Loader(loader.dataset, options_of(loader))
@@ -371,16 +393,16 @@ class Peer:
 
         def one_pass() -> Iterator[Any]:
             for wanted in self._paced(rows, own, is_one_epoch=True, distinct=distinct):
-                following = (sampling.rows(positions, self.epoch) for positions in self._following())
-                batch = own.load(sampling.rows(wanted, self.epoch), following)
+                following = (sampling.rows(positions, self._epoch) for positions in self._following())
+                batch = own.load(sampling.rows(wanted, self._epoch), following)
                 if (device := getattr(loader, "device", None)) is not None:
                     from accelerate.utils import send_to_device
 
                     batch = send_to_device(batch, device)
                 yield batch
+            self._passes += 1
 
         def batches() -> int:
-            self._is_epoch_length_used |= not self._has_scheduler
             return math.ceil(self._epoch_samples(rows) / self._samples_per_step)
 
         return Epochs(loader.dataset, self.batch_size, batches, one_pass)
@@ -403,6 +425,23 @@ class Peer:
                 "if this dataset is a random_split, seed that alike on all peers, or they train on held-out rows"
             )
         return int(shared or len(dataset))
+
+    def _compare_data(self, dataset: object, tokenizer: object = None) -> None:
+        """Compares the script's first dataset with that of its earlier run, and its labels with the creator's."""
+        member, parameters = self._member, self._parameters
+        if self._is_data_compared or simulated_peer():
+            return
+
+        def compare() -> None:
+            _opening.compare_data(member.node, _fingerprint.of_dataset(dataset), self._was_complete)
+            if not self._was_complete:
+                *_, last = parameters.model.parameters()
+                has_own_head = any(one is last for one in parameters.local.values())
+                found = _labels.labels_of(parameters.model, dataset, tokenizer, has_own_head)
+                _labels.compare(member.node, member.description, found if self._checks_labels else {}, self._is_creator)
+
+        member.group.lead(compare)
+        self._is_data_compared = True
 
     @property
     def _is_site(self) -> bool:
@@ -444,12 +483,15 @@ class Peer:
 
         Pass the loop's DataLoader, if it has one. A private site without one passes its number of distinct rows.
         """
+        self._compare_data(getattr(dataset_size, "dataset", None))
         # A sampler of the script's own may split the data with its seed.
         shares_order = not self._is_site and own_class(sampler_of(dataset_size)) is None
-        is_reseeded = (shares_order or _opacus.is_used_by(self._optimizers)) and self._reseed(dataset_size)
+        has_own_order = self._keeps_order or (
+            (shares_order or _opacus.is_used_by(self._optimizers)) and self._reseed(dataset_size)
+        )
         if not self._is_site:
             paced = self._paced(self._member.description.get("samples") or 1)
-            return (None for _ in paced) if is_reseeded else self._drawn_at_random(paced)
+            return (None for _ in paced) if has_own_order else self._drawn_at_random(paced)
         if dataset_size is None:
             raise DriftlessError("in a private session, `steps` needs this site's DataLoader or its number of rows")
         rows = self._count_rows(dataset_size) if isinstance(dataset_size, DataLoader) else dataset_size
@@ -465,6 +507,11 @@ class Peer:
                     "this loop draws nothing from the global generators, so all peers may train on the same batches. "
                     "Draw them with those of torch, numpy or random, whose seeds differ between peers, or use `batches`"
                 )
+
+    @property
+    def _keeps_order(self) -> bool:
+        """The creator's first run draws the batches that the script would draw alone, unless those must be secret."""
+        return self._is_creator and self._member.is_first_run and not _opacus.is_used_by(self._optimizers)
 
     def _reseed(self, loader: Any) -> bool:
         """Gives a script's own loader an order that no other run has. Returns False if it does not shuffle."""
@@ -483,20 +530,53 @@ class Peer:
         if value.numel() != 1:
             raise DriftlessError(f"peer.step needs the batch's mean loss, not a tensor of shape {list(value.shape)}")
         self._is_in_step, self._version = False, self._parameters.version()
-        self._steps.popleft()
+        is_last = self._taken + 1 == self._max_taken or self._step_of(self._progress) + 1 == self._total_steps
         self._taken += 1
         self._member.unsent_steps += 1
         # The output of a compiled model may be overwritten by its next run.
-        self._losses.append(value.reshape(()).clone())
+        self._last_loss = value.reshape(()).clone()
+        self._finish_step()
+        # A loop that counts its steps asks for no further batch, but its last update must still be sent.
+        if is_last:
+            self._await_step()
+
+    def _finish_step(self) -> None:
+        self._steps.popleft()
+        self._losses.append(self._last_loss)
         if not self._steps and _opacus.is_spent(self._opacus_limit):
             self._warn("this site has spent its opacus_limit, so it sends nothing more")
             self._close(None)
         elif not self._steps:
+            if self._take_back is not None:
+                self._take_back()
+                self._version = self._parameters.version()
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
-            # A loop that is bounded by that number asks for no further batch, but its last update must still be sent.
-            if self._is_total_used and self._is_site and self._taken == self._total_steps:
-                self._take_order()
+
+    def _step_of(self, progress: float) -> int:
+        """The steps that a lone peer has taken at this `progress`, at the beginning of a step."""
+        steps = progress * (self._member.description.get("stop_at") or 0) / self._samples_per_step
+        return min(round(steps), (self._total_steps or 1) - 1)
+
+    def _steps_left(self) -> float:
+        """A site's last round is whole, but the script has no part in its steps beyond the session's end."""
+        left, progress = self._max_taken - self._taken, self._steps[0][0]
+        if not (self._is_site and self._total_steps and self._member.description.get("ends_with_schedule")):
+            return left
+        return 0 if progress >= 1 else min(left, self._total_steps - self._step_of(progress))
+
+    def _await_step(self) -> bool:
+        """Waits until the session wants a step of the script. Returns False if it has ended instead."""
+        while not self._is_closed and (self._steps or self._take_order()):
+            if self._steps_left() > 0:
+                return True
+            if (progress := self._steps[0][0]) < _NEARLY_DONE:
+                raise DriftlessError(
+                    f"the trainer has run out of steps at {progress:.0%} of the session. Run it again without a "
+                    "checkpoint of its own, since the session resumes by itself"
+                )
+            self._finish_step()
+        return False
 
     @contextlib.contextmanager
     def validate(self) -> Iterator[Report]:
@@ -571,7 +651,10 @@ class Peer:
             self._shuffle = Shuffle(rows, secret) if is_secret or distinct < rows else None
             self._member.begin(distinct, loader.lookahead if loader else 0)
             # From now on the first round waits for this site, so no other site's rows are counted meanwhile.
-            self._fix_length()
+            if self._first_end and self._is_total_used and self._member.is_first_run:
+                self._fix_length(self._first_end)
+            self._own_length = self._own_length or self._total_steps
+            self._schedules.has_own_length = self._is_site and not self._is_creator
             if not self._member.has_ended and (self._member.resumed or not self._is_creator):
                 self._randomness = Randomness(self._member.group.lead(lambda: entropy().getrandbits(64)), self._warn)
         if self._randomness and loader:
@@ -586,27 +669,34 @@ class Peer:
             self._check_own_weights()
             if self._is_in_step:
                 raise DriftlessError("call peer.step(loss) after each batch, before the next one is loaded")
-            if not self._steps and not self._take_order():
+            if not self._await_step():
                 self._close(None)
                 return
             self._progress, indices = self._steps[0]
-            epoch = self.epoch if epoch is None else epoch
-            if is_one_epoch and self.epoch > epoch:
+            if is_one_epoch and epoch is not None and self._epoch > epoch:
                 return
-            self._follow_schedules()
-            self._is_in_step = True
+            if self._own_length and (total := self._total_steps):
+                self._position = Position(
+                    progress=self._progress,
+                    share=Fraction(self._step_of(self._progress), total),
+                    length=self._own_length,
+                    taken=self._taken,
+                    epoch=self._epoch,
+                    passes=self._passes if is_one_epoch else None,
+                    begins_pass=is_one_epoch and epoch is None,
+                    is_read=self._is_progress_used,
+                )
+                self._schedules.follow(self._position)
+            epoch, self._is_in_step = self._epoch if epoch is None else epoch, True
             yield indices
 
-    def _fix_length(self) -> None:
-        """Keeps the length by which the script has sized a schedule or its loop, unless the schedule can follow."""
-        member, length, steps = self._member, self._first_length, self._total_steps
-        counts_steps = self._is_total_used or (self._is_epoch_length_used and self._has_scheduler)
-        if not (length and steps and counts_steps) or self._schedules or member.resumed:
-            return
-        if member.group.lead(lambda: length.fix(member.node, steps)):
+    def _fix_length(self, end: int) -> None:
+        """Keeps the length by which the script may have bounded its loop."""
+        if not self._schedules.are_registered:
+            self._member.group.lead(lambda: _length.fix(self._member.node, end))
             self._warn(
-                f"this script has asked for the number of steps, so the session keeps its {steps} whatever rows "
-                "the other sites have. For epochs of all sites, use peer.schedule(scheduler) or peer.progress"
+                f"this script has asked for the number of steps, so the session keeps its {self._total_steps} whatever "
+                "rows the other sites have. For epochs of all sites, use peer.schedule(scheduler) or peer.progress"
             )
 
     def _take_order(self) -> bool:
@@ -624,36 +714,11 @@ class Peer:
             per_step = len(order["indices"]) // len(order["progress"])
             self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
             self._upcoming = self._shares(order["upcoming"], per_step)
+            # The ten-record rule also holds for the steps between the last exchange and the end.
+            is_short = self._is_site and 0 < self._steps_left() * self._samples_per_step < self._required_rows
+            is_dropped = is_short and (self._member.has_just_sent or self._take_back is not None)
+            self._take_back = self._member.keep() if is_dropped else None
         return order is not None
-
-    @property
-    def _has_scheduler(self) -> bool:
-        return any("initial_lr" in one.param_groups[0] for one in self._optimizers)
-
-    def _follow_schedules(self) -> None:
-        for schedule in self._schedules:
-            schedule.follow(self._progress)
-        is_behind = self._progress * (self._total_steps or 0) > 1.5 * self._taken + 20
-        has_scheduler = self._has_scheduler or rates_of(self._optimizers) != self._first_rates
-        if not has_scheduler or self._schedules or self._is_progress_used or self._member.resumed:
-            return
-        if self._first_epoch and not 0.9 < self._epoch_samples(self._rows) / self._first_epoch < 1.1:
-            problem = "the sites' rows have changed the session's steps; call peer.schedule(scheduler) to follow them"
-        elif is_behind:
-            problem = (
-                "this peer takes only some of the session's steps, so a scheduler that counts them will not reach its "
-                "end; call peer.schedule(scheduler) before the loop, or compute the rate from peer.progress"
-            )
-        else:
-            return
-        if self._has_scheduler:
-            self._warn(problem)
-        elif not self._has_plateau_scheduler:
-            self._warn(f"{problem}. A rule for plateaus needs no schedule; {PLATEAU_ADVICE}")
-
-    @cached_property
-    def _has_plateau_scheduler(self) -> bool:
-        return has_plateau_scheduler(self._optimizers)
 
     def _following(self) -> Iterator[Indices]:
         return itertools.chain((indices for _, indices in itertools.islice(self._steps, 1, None)), self._upcoming)

@@ -1,10 +1,10 @@
-"""Loads the model that `finetune` starts from, with all its parts."""
+"""Loads the model that fine-tuning starts from, with all its parts."""
 
 import contextlib
 import copy
-import os
 from collections.abc import Iterator
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import torch
 import transformers
@@ -18,19 +18,23 @@ _LOADERS = ("AutoModelForMultimodalLM", "AutoModelForImageTextToText", "AutoMode
 # The quantized formats that cannot be trained, and that transformers can widen while it loads them.
 _WIDENED = {"mxfp4": "Mxfp4Config", "fp8": "FineGrainedFP8Config"}
 OWN_SCRIPT = "Train it with a script of your own and DriftlessCallback"
+_OWN_CODE = "it has code of its own. To run that, every peer downloads its folder and passes --trust-remote-code"
+
+
+class Sizes(NamedTuple):
+    layers: int
+    width: int
+    hidden: int
 
 
 class Pretrained:
-    """A model in a folder or on the Hub. Only `load` reads or downloads its weights."""
+    """A model in a folder. Only `load` reads its weights."""
 
-    def __init__(self, source: str, runs_code: bool | None = None) -> None:
-        """By default, transformers asks the user before it runs a model's own code."""
-        self.name, _, revision = (source, "", "") if os.path.exists(source) else source.partition("@")
-        self.revision, self._trust = revision or None, {} if runs_code is None else {"trust_remote_code": runs_code}
+    def __init__(self, folder: str, runs_code: bool) -> None:
+        self.name, self.folder, self._trust = folder, Path(folder), {"trust_remote_code": runs_code}
         with self._explained():
-            self.config: Any = AutoConfig.from_pretrained(self.name, revision=self.revision, **self._trust)
+            self.config: Any = AutoConfig.from_pretrained(folder, **self._trust)
             self._loader = self._find_loader()
-            self.folder = _companions.folder_of(self.name, self.revision)
             self.tokenizer = self._load_tokenizer()
 
     @contextlib.contextmanager
@@ -38,7 +42,10 @@ class Pretrained:
         try:
             yield
         except (ImportError, OSError, ValueError) as error:
-            raise DriftlessError(f"transformers cannot load {self.name} as a causal language model: {error}") from error
+            reason = _OWN_CODE if "trust_remote_code" in str(error) else error
+            raise DriftlessError(
+                f"transformers cannot load {self.name} as a causal language model: {reason}"
+            ) from error
 
     def _find_loader(self) -> Any:
         config, loaders = self.config, [getattr(transformers, one) for one in _LOADERS if hasattr(transformers, one)]
@@ -53,7 +60,7 @@ class Pretrained:
         return fitting[0] if fitting else AutoModelForCausalLM
 
     def _load_tokenizer(self) -> Any:
-        tokenizer: Any = AutoTokenizer.from_pretrained(self.name, revision=self.revision, **self._trust)
+        tokenizer: Any = AutoTokenizer.from_pretrained(self.name, **self._trust)
         # The program needs a tokenizer.json, which other backends, such as mistral-common, do not save.
         if not hasattr(tokenizer, "backend_tokenizer") and (self.folder / "tokenizer.json").exists():
             tokenizer = PreTrainedTokenizerFast.from_pretrained(self.folder)
@@ -67,23 +74,25 @@ class Pretrained:
     def is_multimodal(self) -> bool:
         return self.config.get_text_config() is not self.config and not self.config.is_encoder_decoder
 
-    def is_whole(self, model: Any) -> bool:
-        """Whether a result of `load` has all the parts."""
-        return type(model.config) is type(self.config)
+    @property
+    def sizes(self) -> Sizes:
+        """Those of its language model, as far as its configuration has the usual names for them."""
+        config = self.config.get_text_config()
+        width, hidden = getattr(config, "hidden_size", 0), getattr(config, "intermediate_size", None)
+        return Sizes(getattr(config, "num_hidden_layers", 0), width, hidden if isinstance(hidden, int) else 4 * width)
 
     def outline(self) -> Any:
         """The model without values, which takes no memory."""
         with self._explained(), torch.device("meta"):
             return self._loader.from_config(copy.deepcopy(self.config), **self._trust)
 
-    def load(self, dtype: torch.dtype | str, is_whole: bool = True) -> Any:
-        """The model on the CPU. Unless it `is_whole`, it is what AutoModelForCausalLM takes of it."""
+    def load(self, dtype: torch.dtype | str) -> Any:
+        """The model on the CPU."""
         options: dict[str, Any] = dict(self._trust)
         if widened := _WIDENED.get((getattr(self.config, "quantization_config", None) or {}).get("quant_method", "")):
             options["quantization_config"] = getattr(transformers, widened)(dequantize=True)
         with self._explained():
-            loader = self._loader if is_whole else AutoModelForCausalLM
-            return loader.from_pretrained(self.name, revision=self.revision, dtype=dtype, **options)
+            return self._loader.from_pretrained(self.name, dtype=dtype, **options)
 
 
 def freeze_other_modalities(model: Any) -> None:

@@ -45,7 +45,7 @@ def flags(options: Mapping[str, object]) -> list[str]:
 def warn_of_ignored(command: str, options: Mapping[str, object]) -> None:
     """Warns of each false keyword, which `flags` leaves out, unless leaving out that flag does mean "off"."""
     for name in (name for name, value in options.items() if value is False):
-        # Only a table is masked by default.
+        # `create` turns this one into its opposite.
         if not name.startswith(("no_", "secure_aggregation")) and _is_switch(command, f"no_{name}"):
             logger.warning("%s=False has no effect; to turn that off, pass no_%s=True", name, name)
         elif not _is_switch(command, name):

@@ -1,42 +1,21 @@
-"""Saves the result of `finetune`, and what `driftless export` needs to do the same."""
+"""Writes a fine-tuned model, and the files that `driftless export` adds to it."""
 
 import copy
-import os
 import re
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import torch
 from peft import PeftModel, get_peft_model_state_dict
-from safetensors import SafetensorError, safe_open
+from safetensors import safe_open
 
 from driftless import _companions
-from driftless._adapters import merged
 from driftless._companions import LICENCES, OF_PROCESSOR, OF_TOKENIZER
-from driftless._errors import DriftlessError
 from driftless._pretrained import Pretrained, stop_tokens
-from driftless._program import error_in, flags, program
 
 _INDEX = "model.safetensors.index.json"
-
-
-def check_folder(out: Path, base: str) -> None:
-    """Fails before the training if its result could not be saved there."""
-    nearest = next(one for one in (out, *out.absolute().parents) if one.exists())
-    if not nearest.is_dir() or not os.access(nearest, os.W_OK):
-        raise DriftlessError(f"cannot write to {out}; name another folder with --out")
-    _place({"out": out, "base": base})
-
-
-def _place(options: dict[str, Any]) -> None:
-    """The program decides which files a result may replace."""
-    done = subprocess.run([program(), "__place", *flags(options)], capture_output=True, text=True, errors="replace")
-    if done.returncode != 0:
-        raise DriftlessError(error_in(done.stderr) or done.stderr)
-    print(done.stderr, end="", flush=True)
 
 
 def stop_at(token: int, model: Any, tokenizer: Any) -> None:
@@ -67,32 +46,9 @@ def prepare_exports(model: Any, base: Pretrained, folder: Path) -> None:
                 "parent_library": model.model.__module__,
             }
             config.save_pretrained(str(folder))
-        elif all(one.requires_grad for one in model.parameters()):
-            # Otherwise an export may lack the frozen tensors, which transformers would replace by random ones.
-            model.config.save_pretrained(staging)
         _companions.remove_local_paths(staging)
         shutil.rmtree(folder / staging.name, ignore_errors=True)
         staging.rename(folder / staging.name)
-
-
-def save(model: Any, base: Pretrained, out: Path, is_adapter: bool) -> None:
-    """Writes the adapter or the complete model. An earlier one in `out` stays until all files are written."""
-    try:
-        out.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=out, prefix=".") as scratch:
-            staging = Path(scratch, "model")
-            if is_adapter:
-                model.save_pretrained(str(staging), save_embedding_layers=False)
-                # PEFT's model card is an empty form.
-                (staging / "README.md").unlink(missing_ok=True)
-            else:
-                model = merged(model) if isinstance(model, PeftModel) else model
-                write_model(model, base, staging)
-            _write_companions(model, base, staging)
-            _companions.remove_local_paths(staging)
-            _place({"from": staging, "out": out, "base": base.folder})
-    except (DriftlessError, OSError, SafetensorError) as error:
-        raise DriftlessError(f"cannot save to {out}: {error}. The same command saves it, with any --out") from error
 
 
 def write_model(model: Any, base: Pretrained, folder: Path) -> None:
@@ -100,12 +56,13 @@ def write_model(model: Any, base: Pretrained, folder: Path) -> None:
     settings, model.generation_config = model.generation_config, type(model.generation_config)()
     model.save_pretrained(folder, state_dict=_unloaded_tensors(model, base) | model.state_dict())
     model.generation_config = settings
+    _companions.remove_local_paths(folder)
 
 
 def _unloaded_tensors(model: Any, base: Pretrained) -> dict[str, torch.Tensor]:
     """The base's tensors that transformers skips and other programs need, as for multi-token prediction."""
     patterns, tensors = model._keys_to_ignore_on_load_unexpected, dict[str, torch.Tensor]()
-    if not patterns or not base.is_whole(model) or hasattr(base.config, "quantization_config"):
+    if not patterns or hasattr(base.config, "quantization_config"):
         return {}
     files = {path.name for path in base.folder.glob("model.safetensors")}
     if not files and (base.folder / _INDEX).exists():
@@ -125,7 +82,7 @@ def _write_companions(model: Any, base: Pretrained, folder: Path) -> None:
     patterns = [*OF_TOKENIZER, *tokenizer.vocab_files_names.values(), *LICENCES]
     # The base's own files replace these, since transformers omits fields that Ollama and llama.cpp read.
     tokenizer.save_pretrained(folder)
-    _companions.copy(base.folder, folder, patterns + OF_PROCESSOR * base.is_whole(model))
+    _companions.copy(base.folder, folder, patterns + OF_PROCESSOR)
     settings = folder / "tokenizer_config.json"
     if template := tokenizer.chat_template:
         if isinstance(template, dict):

@@ -1,17 +1,13 @@
 """A callback that makes a `transformers.Trainer` a peer, and so the trainers of TRL too."""
 
+import math
+from fractions import Fraction
 from typing import Any
 
-from torch.optim.lr_scheduler import LambdaLR
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
 
 from driftless._framework import Callback, Run
-from driftless._rows import validation_rows
-
-# A Trainer with this many times the session's steps was only given them so that it does not stop.
-_ENDLESS = 100
-# A Trainer that runs out of steps beyond this progress stays in the session until its end.
-_NEARLY_DONE = 0.8
+from driftless._rows import stated_length, validation_rows
 
 
 class DriftlessCallback(Callback, TrainerCallback):
@@ -26,26 +22,26 @@ class DriftlessCallback(Callback, TrainerCallback):
 
     def on_train_begin(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         batch = args.per_device_train_batch_size * args.gradient_accumulation_steps
-        samples = state.max_steps * batch * args.world_size
-        peer = self._open(Run(kw["model"], kw["optimizer"], kw["train_dataloader"], batch, samples))
-        scheduler = getattr(kw["lr_scheduler"], "scheduler", kw["lr_scheduler"])
+        loader, steps = kw["train_dataloader"], state.max_steps
+        pass_steps = math.ceil((stated_length(loader) or 0) / args.gradient_accumulation_steps) or None
+        run = Run(
+            kw["model"],
+            kw["optimizer"],
+            loader,
+            batch,
+            steps,
+            pass_steps,
+            steps,
+            state.global_step,
+            tokenizer=kw.get("processing_class"),
+        )
+        peer, scheduler = self._open(run), getattr(kw["lr_scheduler"], "scheduler", kw["lr_scheduler"])
         peer.register_for_checkpointing(scheduler)
-        if isinstance(scheduler, LambdaLR) and state.max_steps < _ENDLESS * (peer._total_steps or 0):
-            peer.schedule(scheduler, state.max_steps)
+        peer._schedules.observe(scheduler, Fraction(1))
         control.should_training_stop |= not self._wait()
 
     def on_step_end(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
-        goes_on = self._step(self._loss)
-        if goes_on and self.peer is not None and state.global_step >= state.max_steps:
-            if self.peer.progress < _NEARLY_DONE:
-                self.peer._warn(
-                    f"the Trainer has run out of steps at {self.peer.progress:.0%} of the session, so its model is not "
-                    f"the final one. Run it again with max_steps={self.peer._total_steps}"
-                )
-            # Its last steps are sent only when their period is complete.
-            while self.peer.progress >= _NEARLY_DONE and self._step(self._loss):
-                pass
-        if not self._has_step:
+        if not self._step(self._loss):
             control.should_training_stop = True
             # The best model can only be chosen among those that were evaluated and saved.
             control.should_evaluate |= args.eval_strategy == "steps"

@@ -1,4 +1,4 @@
-"""Tiny random models of the families that only `python -m driftless finetune` trains."""
+"""Tiny random models of the families that only PyTorch trains."""
 
 import json
 

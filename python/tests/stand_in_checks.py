@@ -12,13 +12,14 @@ import torch
 from helpers import command, create
 from peft import LoraConfig, get_peft_model
 from safetensors.torch import save_file
-from test_language import conversations, stated_memory, twin_sessions
+from test_language import conversations, join_with_pytorch, stated_memory, twin_sessions
 from torch import nn
 from transformers import AutoConfig, AutoModelForCausalLM
 
-from driftless import DriftlessError, _memory
-from driftless.__main__ import main
+from driftless import DriftlessError, _finetune, _memory
+from driftless.__main__ import _child_parser, main
 from driftless._language import _prepare
+from driftless._pretrained import Pretrained
 from driftless._steps import Settings, Steps
 
 
@@ -35,7 +36,10 @@ def test_a_gpu_ends_at_the_loss_of_the_built_in_engine(folders, pretrained, text
     invitation = twin_sessions(folders, *(muon if kind == "muon" else lora), "--period=12", "--tokens=9000")
     before = command(folders[0], "eval")[-1]["loss"]
     command(folders[0], "run")
-    assert main(["join", invitation, f"--dir={folders[1]}", f"--precision={precision}", "--gpu-share=80%"]) == 0
+    assert (
+        join_with_pytorch(folders[1], invitation, f"--precision={precision}", device=(), limits=["--gpu-share=80%"])
+        == 0
+    )
     native, pytorch = (command(folder, "eval")[-1]["loss"] for folder in folders[:2])
     assert native < before - 0.2 and pytorch == pytest.approx(native, abs=0.01)
     assert gpu.asynchronous_copies > 0 and gpu.peak <= 1.15 * stated_memory(capsys.readouterr().out)
@@ -65,18 +69,23 @@ def test_a_script_validates_and_resumes(folders):
     assert peer.is_complete and (model(images.to(NAME)).argmax(1).cpu() == labels).float().mean() > 0.9
 
 
-def test_finetune_fails_clearly_without_memory_and_splits_with_little(folders, pretrained, text, tmp_path, capsys):
+def test_fine_tuning_fails_clearly_without_memory_and_splits_with_little(folders, pretrained, text, tmp_path, capsys):
     (tmp_path / "short.txt").write_text(text.read_text()[:2000])
-    words = ["finetune", "--name=test", f"--dir={folders[0]}", f"--from={pretrained}", f"--out={tmp_path / 'out'}"]
-    words += ["--data", str(tmp_path / "short.txt"), "--lora", "--learning-rate=0.01", "--period=2"]
+    words = ["describe", f"--dir={folders[0]}", f"--from={pretrained}", f"--out={tmp_path}"]
+    words += ["--data", str(tmp_path / "short.txt"), "--lora=16", "--learning-rate=0.01"]
     gpu.reset(free=100_000)
     assert main(words) == 1
     assert re.search("error: .* memory.*close other programs", capsys.readouterr().err)
+
     gpu.reset(free=3_000_000)
-    assert main(words) == 0
-    printed = capsys.readouterr().out
-    before, after = map(float, re.findall(r"validation loss \w+: ([\d.]+)", printed))
-    assert after < before and gpu.peak <= min(gpu.free, 1.15 * stated_memory(printed))
+    arguments, base = _child_parser().parse_args(words), Pretrained(str(pretrained), runs_code=False)
+    data = _finetune.read_dataset(arguments, base, None)
+    trainer = _finetune.Trainer(arguments, Settings(torch.device(NAME)), base, data)
+    before = trainer.validation_loss()
+    with create(folders[0], trainer.model, trainer.optimizer, dataset_size=len(data.training), period=2) as peer:
+        trainer.train(peer)
+    assert trainer.validation_loss() < before
+    assert gpu.peak <= min(gpu.free, 1.15 * stated_memory(capsys.readouterr().out))
 
 
 def test_a_frozen_embedding_moves_to_the_host_if_nothing_else_fits(capsys):

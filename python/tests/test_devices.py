@@ -38,14 +38,13 @@ def test_without_an_accelerator_the_remedy_suits_the_system(caplog, system, has_
         patch.setattr(shutil, "which", lambda _: has_nvidia)
         patch.setattr(os.path, "exists", lambda _: False)
         patch.setattr(os, "environ", environment)
-        devices = [choose_device(*given) for given in (("cpu", True), (None, True), (None, False))]
-    assert devices == [torch.device("cpu")] * 3
-    of_join, of_finetune = caplog.messages
-    assert remedy in of_join and "`driftless join`" in of_join
-    assert remedy in of_finetune and "`driftless join`" not in of_finetune
+        devices = [choose_device(given) for given in ("cpu", None)]
+    assert devices == [torch.device("cpu")] * 2
+    (warning,) = caplog.messages
+    assert remedy in warning
 
 
 @pytest.mark.parametrize("name", ["cuda:99", "gpu"])
 def test_a_missing_device_is_an_error(name):
     with pytest.raises(DriftlessError, match=f"cannot use --device {name}"):
-        choose_device(name, has_built_in_engine=True)
+        choose_device(name)

@@ -127,17 +127,6 @@ def test_a_frozen_trainer_is_restarted_from_its_checkpoint(folders, text, monkey
     assert node.returncode == 0 and "cannot save" not in said(folders[0])
 
 
-def test_finetune_names_the_command_for_a_built_in_model_before_it_loads_one(folders, pretrained, capsys):
-    from driftless.__main__ import main
-
-    creator, events = start(folders[0], "new", "t", "--from", pretrained, "--data", "chats.jsonl", "--min-members", 2)
-    join = ["finetune", "--join", first(events, "founded")["invitation"], "--dir", str(folders[1])]
-    assert main([*join, "--from", "missing", "--data", "chats.jsonl"]) == 1
-    assert "join it with `driftless join INVITATION`" in capsys.readouterr().err
-    creator.terminate()
-    creator.communicate()
-
-
 def test_one_long_chat_does_not_change_the_number_of_steps(folders, pretrained):
     def steps():
         words = ["new", "t", "--from", pretrained, "--data", "chats.jsonl", "--lora", "--print-manifest"]

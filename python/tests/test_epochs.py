@@ -57,10 +57,6 @@ def count_steps(peer, model, optimizer, rows, way):
         batches = peer.batches(regression(rows))
         if way == "cosine":
             scheduler = schedulers.CosineAnnealingLR(optimizer, peer.total_steps)
-        elif way == "length of a loader":
-            loader = peer.loader(DataLoader(regression(rows), 8))
-            scheduler = schedulers.OneCycleLR(optimizer, 0.02, epochs=3, steps_per_epoch=len(loader))
-            batches = itertools.chain(loader, loader, loader)
         else:
             scheduler = schedulers.OneCycleLR(optimizer, 0.02, total_steps=peer.total_steps)
             batches = itertools.islice(batches, peer.total_steps)
@@ -73,13 +69,7 @@ def count_steps(peer, model, optimizer, rows, way):
 
 
 @pytest.mark.parametrize(
-    ("way", "rows", "period"),
-    [
-        ("bounded loop", 64, 12),
-        pytest.param("length of a loader", 64, 12, marks=pytest.mark.long),
-        # The default period does not divide these 132 steps, but one of 6 does.
-        pytest.param("cosine", 352, None, marks=pytest.mark.long),
-    ],
+    ("way", "rows", "period"), [("bounded loop", 64, 12), pytest.param("cosine", 352, None, marks=pytest.mark.long)]
 )
 def test_a_script_that_counts_its_steps_keeps_them_when_a_larger_site_joins(folders, caplog, way, rows, period):
     steps = 3 * rows // 8

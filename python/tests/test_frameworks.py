@@ -54,23 +54,6 @@ def trainer_of(folder, callback, dataset, **settings):
     return Trainer(model, arguments, train_dataset=dataset or rows, eval_dataset=rows, callbacks=[callback])
 
 
-def test_trainers_with_one_dataset_and_seed_get_different_batches_and_a_whole_schedule(folders):
-    from driftless.callback import DriftlessCallback
-
-    firsts = []
-    for folder in folders[:2]:
-        callback = DriftlessCallback.create("test", start_with=1, dir=folder)
-        trainer, batches = trainer_of(folder, callback, None), []
-        trainer.model.register_forward_pre_hook(
-            lambda _, __, given, to=batches: to.append(given["x"]), with_kwargs=True
-        )
-        trainer.train()
-        firsts.append(batches[0])
-        # The default is three epochs with a linear decay to zero.
-        assert callback.peer.is_complete and trainer.optimizer.param_groups[0]["lr"] < 0.002
-    assert not torch.equal(*firsts)
-
-
 def test_the_best_model_of_a_trainer_is_kept(folders):
     from driftless.callback import DriftlessCallback
 

@@ -1,18 +1,22 @@
-"""`python -m driftless join`: PyTorch as the engine of a session that `driftless new` created."""
+"""PyTorch as the engine of a session with a built-in model."""
 
 import itertools
 import json
 import re
 import shutil
 import subprocess
+from unittest import mock
 
 import pytest
 import torch
 from helpers import command, contributions, in_background, python
 from transformers import AutoTokenizer, GPT2Config, GPT2LMHeadModel
 
-from driftless import __main__ as main
+from driftless import _child
+from driftless.__main__ import main
 from driftless._language import _sequences
+from driftless._node import Node
+from driftless._opening import _session_of
 
 
 def create(folder, *words):
@@ -40,8 +44,12 @@ def stated_memory(printed):
     return float(number) * {"M": 1e6, "G": 1e9}[unit]
 
 
-def join_with_pytorch(folder, invitation, *words):
-    return main.main(["join", invitation, "--dir", str(folder), "--device", "cpu", *map(str, words)])
+def join_with_pytorch(folder, invitation, *words, device=("--device=cpu",), limits=()):
+    """Runs the trainer in this process, which has imported the libraries already."""
+    node = Node(folder, _session_of(invitation))
+    node.start(["join", "-", "--script", *limits], invitation)
+    with mock.patch.object(_child, "ParentNode", return_value=node):
+        return main(["train", *device, *map(str, words)])
 
 
 def conversations(folder):
@@ -107,7 +115,8 @@ def test_both_engines_train_one_model(folders, pretrained, text):
 def test_a_table_session_is_refused(folders, tmp_path):
     (tmp_path / "rows.csv").write_text("x,label\n" + "".join(f"{x % 7},{'ab'[x % 2]}\n" for x in range(50)))
     creator, invitation = create(folders[0], "--data", tmp_path / "rows.csv")
-    joiner = python("-m", "driftless", "join", invitation, "--dir", folders[1], stderr=subprocess.PIPE)
+    words = ["driftless", "join", invitation, "--dir", folders[1], "--script"]
+    joiner = subprocess.Popen(words, stderr=subprocess.PIPE, text=True)
     assert "error: a script can train language models" in joiner.communicate()[1] and joiner.returncode == 1
     creator.terminate()
     creator.communicate()
@@ -120,7 +129,7 @@ def test_packed_rows_are_split_where_their_flags_say():
     assert found == [([1, 2, 3], [-100, 3, 4]), ([8], [9])]
 
 
-def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog):
+def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog, capsys):
     creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--forever", "--least-step", 20_000)
     # The node needs far less than this, and a process with PyTorch and transformers needs more.
     joining = in_background(join_with_pytorch, folders[1], invitation)
@@ -128,8 +137,8 @@ def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog):
     command(folders[1], "set", "--memory", "300MB")
     assert joining.result() == 0 and "but the limit is 300" in caplog.text
     # The next start notices that before it builds the model.
-    assert join_with_pytorch(folders[1], invitation) == 0
-    assert re.search("PyTorch needs at least .* raise `driftless set --memory`", caplog.text)
+    assert join_with_pytorch(folders[1], invitation) == 2
+    assert re.search("PyTorch needs at least .* raise `driftless set --memory`", capsys.readouterr().err)
     creator.terminate()
     creator.communicate()
 
@@ -139,10 +148,10 @@ def test_the_memory_limit_covers_pytorch(folders, pretrained, text, caplog):
 def test_the_resident_memory_on_a_cpu_is_within_the_limit(folders, text, model, megabytes):
     invitation = twin_sessions(folders, "--model", model, "--data", text, "--batch=16", "--period=3")
     command(folders[1], "set", f"--memory={megabytes}MB")
-    script = "from driftless.__main__ import main; main(); print(open('/proc/self/status').read())"
-    words = ["join", invitation, "--dir", folders[1], "--device=cpu", "--tokens-per-pass=4096"]
-    printed, _ = python("-c", script, *words).communicate()
+    script = "import sys, test_language; code = test_language.join_with_pytorch(*sys.argv[1:])"
+    script += "; print('exit code', code, open('/proc/self/status').read())"
+    printed, _ = python("-c", script, folders[1], invitation, "--tokens-per-pass=4096").communicate()
     peak = 1024 * int(re.search(r"VmHWM:\s*(\d+)", printed)[1])
     print(printed.partition("Name:")[0], f"the peak is {peak / 1e6:.0f} MB")
-    assert "the session is complete" in printed and "4096 tokens" not in printed
+    assert "exit code 0" in printed and "4096 tokens" not in printed
     assert peak <= min(megabytes * 1e6, 1.15 * stated_memory(printed))

@@ -19,8 +19,8 @@ from torch.utils.data import (
 )
 
 from driftless import DriftlessError
-from driftless._rates import PLATEAU_ADVICE
 from driftless._samplers import Sampling
+from driftless._schedules import PLATEAU_ADVICE
 
 LOOPS = ["batches", "loader", "offsets", "own loader"]
 WARNINGS = {

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 import torch
+from families import save_base
 from helpers import create, linear, regression, train
 from peft import LoraConfig, get_peft_model
 from safetensors.torch import save_file
+from test_engines import install
 from transformers import AutoModelForCausalLM, AutoTokenizer
-
-from driftless.__main__ import main
 
 SCENARIO = """name = "t"
 tokens = 200
@@ -26,8 +26,6 @@ def contents(folder):
 
 
 def run(words):
-    if words.startswith("finetune"):
-        return main(words.split())
     return subprocess.run(words.split(), capture_output=True).returncode
 
 
@@ -44,11 +42,13 @@ def commands(pretrained, folders, tmp_path, monkeypatch):
     assert run("driftless --dir a new table --data rows.csv --model linear --stop-at 1") == 0
     model, optimizer = linear()
     train(create(folders[1], model, optimizer, batch_size=256), model, optimizer, regression())
-    finetune = "finetune --name t --dir c --from base --data chats.jsonl --lora 4 --epochs 1 --batch 20"
-    assert run(f"{finetune} --out first") == 0
-    exports = ["a chat", "a chat --adapters base", "a table", "b", "c", "c --adapters base"]
+    save_base("granite", Path("other"))
+    install(monkeypatch, "")
+    assert run("driftless --dir c new t --from other --data chats.jsonl --lora 4 --epochs 1 --batch 20") == 0
+    assert run("driftless export --dir c --out first") == 0
+    exports = ["a chat", "a chat --adapters base", "a table", "b", "c --unmerged", "c --adapters base"]
     others = ["driftless man", "driftless-sim run t.toml", "driftless-sim sweep t.toml --vary seed=1,2"]
-    return [*(f"driftless export --dir {one}" for one in exports), finetune, *others]
+    return [*(f"driftless export --dir {one}" for one in exports), *others]
 
 
 def fill(base):
@@ -83,7 +83,7 @@ def test_no_byte_is_lost_and_no_two_results_share_a_folder(commands):
             assert not (Path("adapter_config.json") in after and any(one.match("model*") for one in after))
 
     # A result leaves nothing of the one before.
-    for words in commands[:7] * 2:
+    for words in commands[:6] * 2:
         shutil.rmtree("out")
         assert run(f"{words} --out out") == run(f"{words} --out reused") == 0
         assert contents("reused").keys() == contents("out").keys(), words

@@ -93,7 +93,7 @@ def test_a_lone_peer_takes_exactly_the_planned_steps_and_epochs(folders):
     assert peer.is_complete and peer.digest
 
 
-def test_a_scheduler_reaches_its_end_with_two_peers_and_one_that_cannot_is_warned_of(folders, caplog):
+def test_a_scheduler_reaches_its_end_with_two_peers_whether_it_is_registered_or_not(folders):
     def run(peer, model, optimizer, is_driven):
         scheduler = CosineAnnealingLR(optimizer, 512)
         if is_driven:
@@ -106,8 +106,36 @@ def test_a_scheduler_reaches_its_end_with_two_peers_and_one_that_cannot_is_warne
     first, second = linear(), linear()
     creator = create(folders[0], *first, epochs=8, start_with=2)
     other = in_background(run, driftless.join(creator.invitation, *second, dir=folders[1]), *second, False)
-    assert run(creator, *first, True) < 0.02 and other.result() > 0.1
-    assert caplog.text.count("call peer.schedule(scheduler)") == 1
+    assert run(creator, *first, True) < 0.02 and other.result() < 0.02
+
+
+def test_a_schedule_that_the_script_computes_from_its_own_steps_is_an_error(folders):
+    def run(peer, model, optimizer):
+        with peer:
+            for step, (x, y, _) in enumerate(peer.batches(regression())):
+                optimizer.param_groups[0]["lr"] = 0.02 * (1 - step / 1280)
+                take_step(peer, model, optimizer, x, y)
+
+    first, second = linear(), linear()
+    creator = create(folders[0], *first, epochs=20, start_with=2, method="diloco", period=8)
+    other = in_background(train, creator, *first, regression())
+    with pytest.raises(DriftlessError, match=r"compute it from peer\.progress"):
+        run(driftless.join(creator.invitation, *second, dir=folders[1]), *second)
+    other.result()
+
+
+@pytest.mark.parametrize(("steps", "trained"), [(12, 12), (11, 10)])
+def test_a_site_takes_no_step_beyond_the_end_and_sends_none_of_too_few_rows(folders, steps, trained):
+    model = nn.Linear(1, 1)
+    optimizer, before, taken = torch.optim.SGD(model.parameters(), 1), model.bias.item(), 0
+    with create(folders[0], model, optimizer, private=True, epochs=None, stop_at=8 * steps, period=5) as peer:
+        for _ in peer.steps(512):
+            model.bias.grad = -torch.ones(1)
+            optimizer.step()
+            peer.step(1.0)
+            taken += 1
+    # The last round of 11 steps has one batch of 8 rows, and the ten-record rule needs more.
+    assert taken == steps and model.bias.item() - before == pytest.approx(trained, abs=1e-4)
 
 
 def test_the_creator_ends_the_session_for_all_and_keeps_its_best_weights(folders, caplog):
@@ -137,6 +165,10 @@ def test_a_changed_script_under_the_name_of_a_complete_session_is_refused(folder
     train(create(folders[0], model, optimizer), model, optimizer, regression())
     with pytest.raises(DriftlessError, match=r"has AdamW\(lr=0.5.* with AdamW\(lr=0.02"):
         create(folders[0], model, torch.optim.AdamW(model.parameters(), lr=0.5))
+    model, optimizer = linear()
+    assert train(create(folders[0], model, optimizer), model, optimizer, regression()) == []
+    with pytest.raises(DriftlessError, match="trained to its end on other data"):
+        train(create(folders[0], model, optimizer), model, optimizer, regression(seed=1))
 
 
 def test_the_cells_of_a_notebook_can_be_run_again(folders):

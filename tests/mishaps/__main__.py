@@ -32,7 +32,7 @@ def numbers(text: str) -> list[int]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./test mishaps", description=__doc__)
-    parser.add_argument("seeds", type=numbers, help="such as 7, or 3,5, or 0:17 for one of each kind of session")
+    parser.add_argument("seeds", type=numbers, help="such as 7, or 3,5, or 0:18 for one of each kind of session")
     parser.add_argument("--jobs", type=int, default=8, help="seeds at a time [default: 8]")
     parser.add_argument("--hour", action="store_true", help="run for an hour, and watch memory, descriptors and disk")
     parser.add_argument("--seconds", type=int, help="the time within which mishaps begin [default: 45]")

@@ -46,6 +46,10 @@ class Kind:
         """Whether the creator stays online after the end."""
         return "--stop-at" not in self.flags
 
+    def uses_pytorch(self, node: int) -> bool:
+        """Whether this node starts the package's trainer. Its peers use the built-in engine."""
+        return "trainer_kill" in self.also and node % 2 == 1
+
     @property
     def is_exact(self) -> bool:
         return "--model=linear" in self.flags
@@ -109,6 +113,7 @@ KINDS = {
         also="script_crash",
         step=0.75,
     ),
+    "pytorch": Kind(ENDLESS_TEXT, also="trainer_kill trainer_freeze trainer_starve", step=2),
 }
 
 

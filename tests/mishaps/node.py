@@ -6,9 +6,12 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+from needs import ROOT
 
 from .kinds import ENGINE
 from .network import Home, shell
@@ -17,6 +20,7 @@ from .waiting import TIMEOUT, Complaint, expect, tell, until
 
 DISK = 64 << 30
 FULL_DISK = "o space left"
+WITH_PYTORCH = f"env DRIFTLESS_PYTHON={sys.executable} PYTHONPATH={ROOT / 'python'} OMP_NUM_THREADS=1"
 Object = dict[str, Any]
 
 
@@ -42,7 +46,7 @@ class Node:
     def spawn(self, words: str) -> None:
         """Starts `new`, `join` or `run`."""
         pace = f"--least-step={round(1e6 * self.machine.step)}"
-        command = f"nsenter --net={self.home.host} driftless --dir={self} --json {words} {ENGINE} {pace}"
+        command = f"nsenter --net={self.home.host} {WITH_PYTORCH} driftless --dir={self} --json {words} {ENGINE} {pace}"
         with open(f"{self}.events", "ab") as events, open(f"{self}.log", "ab") as log:
             self._process = subprocess.Popen(command.split(), stdin=subprocess.DEVNULL, stdout=events, stderr=log)
 
@@ -50,6 +54,15 @@ class Node:
     def pid(self) -> int:
         """The process that the user has started."""
         return self._process.pid
+
+    @property
+    def trainer(self) -> int | None:
+        """The process of the package's trainer."""
+        with contextlib.suppress(OSError):
+            for threads in Path(f"/proc/{self.pid}/task").glob("*/children"):
+                for child in threads.read_text().split():
+                    return int(child)
+        return None
 
     @property
     def exit_code(self) -> int | None:

@@ -12,7 +12,7 @@ from .network import shell
 from .node import DISK, Node
 from .plan import Mishap
 from .session import Session
-from .waiting import clock, expect, until
+from .waiting import clock, expect, tell, until
 
 
 async def late(session: Session, node: Node, mishap: Mishap) -> None:
@@ -55,6 +55,37 @@ async def script_crash(session: Session, node: Node, mishap: Mishap) -> None:
     await until(f"the script of {node} is dead", lambda: node.exit_code is not None, 0.05)
     await asyncio.sleep(mishap.seconds)
     await node.start()
+
+
+async def _working_trainer(node: Node) -> int | None:
+    """A node gives up on a trainer that has never trained, or that fails four times in a row."""
+    trained = len(list(node.events("trained")))
+    for _ in range(60):
+        if len(list(node.events("trained"))) > trained:
+            return node.trainer if sum("starts again" in one["text"] for one in node.events("warning")) < 3 else None
+        await asyncio.sleep(0.5)
+    return None
+
+
+async def trainer_kill(session: Session, node: Node, mishap: Mishap, number: int = signal.SIGKILL) -> None:
+    if trainer := await _working_trainer(node):
+        os.kill(trainer, number)
+        tell(f"the trainer of {node} gets {signal.Signals(number).name}")
+        await until(f"{node} replaces its trainer", lambda: node.trainer not in (None, trainer), 0.5)
+
+
+async def trainer_freeze(session: Session, node: Node, mishap: Mishap) -> None:
+    await trainer_kill(session, node, mishap, signal.SIGSTOP)
+
+
+async def trainer_starve(session: Session, node: Node, mishap: Mishap) -> None:
+    """It runs for a fiftieth of the time."""
+    trainer, end = await _working_trainer(node), clock() + mishap.seconds
+    with contextlib.suppress(ProcessLookupError):
+        while trainer and clock() < end:
+            for number, seconds in (signal.SIGSTOP, 0.98), (signal.SIGCONT, 0.02):
+                os.kill(trainer, number)
+                await asyncio.sleep(seconds)
 
 
 async def interrupt(session: Session, node: Node, mishap: Mishap) -> None:

@@ -89,6 +89,8 @@ class Plan:
                 return node >= (2 if "{keys}" in self.kind.flags else 1) and not machine.is_follower
             case "handover" | "flip" | "script_crash":
                 return not machine.is_follower
+            case "trainer_kill" | "trainer_freeze" | "trainer_starve":
+                return self.kind.uses_pytorch(node) and not machine.is_follower
             case "address":
                 # Without a bootstrap node, one end of a connection must stay reachable where it was.
                 return self.layout == "relay" or (node > 0 and self.layout != "replies")

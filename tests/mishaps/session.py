@@ -100,6 +100,7 @@ class Session:
             f"--bootstrap={network.SERVERS}": self.plan.layout == "relay" and node is self.creator,
             "--candidate": node.machine.is_candidate and node is not self.creator,
             "--follow": node.machine.is_follower,
+            "--engine=pytorch": self.kind.uses_pytorch(node.number) and node in self.trainers,
             self.kind.site_flags: node in self.trainers,
             f"--data=rows{node.number}.csv": self.kind.has_own_tables and node in self.trainers[1:],
         }

@@ -59,6 +59,8 @@ fn settings(manifest: &Manifest) -> Value {
     // The node enforces this, and the simulator has no uninvited peers.
     fields["extensions"]["invited_readers"] = Value::Null;
     fields["extensions"]["revocable_readers"] = Value::Null;
+    // Only the node knows whether its paths are direct.
+    fields["extensions"]["voters_resign"] = Value::Null;
     // The simulator reads a table as rules 5 do, and splits one table into all sites.
     fields["extensions"]["strict_reading"] = Value::Null;
     fields["extensions"]["names_best"] = Value::Null;

@@ -123,6 +123,38 @@ fn friends_get_the_model_from_the_nearest_source_that_has_it_and_end_with_one_di
 }
 
 #[test]
+fn a_friend_downloads_the_model_before_the_creator_has_it() {
+    let (folder, _) = folder_with_text();
+    let home = folder.path();
+    hub::write_model(&home.join("model"), 32, 2048, 1);
+    let address = hub::serve(TcpListener::bind("127.0.0.1:0").unwrap(), &home.join("model"));
+    let start = |name: &str, behaviour: &str, words: &str| {
+        let mut command = command(home, name, &format!("{words} {NODE}"));
+        Running::of(command.env("HF_ENDPOINT", format!("http://{address}/{behaviour}")))
+    };
+    let new = format!("new job --from {MODEL} --data text.txt --lora 4 --context 16 --tokens 2000");
+    let join = |creator: &mut Running| {
+        format!("join {}", creator.event("early_invitation")["invitation"].as_str().unwrap())
+    };
+
+    let mut creator = start("creator", "stalling", &new);
+    let mut friend = start("friend", "working", &join(&mut creator));
+    let weights =
+        home.join(format!("friend.hf/hub/models--friends--base/snapshots/{COMMIT}/model.safetensors"));
+    program::eventually("the friend's download", || weights.exists().then_some(()));
+    for peer in [&mut friend, &mut creator] {
+        peer.signal(libc::SIGINT);
+        peer.wait();
+    }
+    assert!(fs::read_dir(home.join("creator/sessions")).into_iter().flatten().next().is_none());
+
+    let mut creator = start("creator", "working", &format!("{new} --min-members 2"));
+    let mut friend = start("friend", "refusing", &join(&mut creator));
+    assert_eq!(last_digest(&mut friend), last_digest(&mut creator));
+    assert!(friend.notes_at_end().contains("preparing the model from"));
+}
+
+#[test]
 fn friends_share_a_download_and_the_creator_waits_for_one_that_was_interrupted() {
     let (folder, _) = folder_with_text();
     let home = folder.path();

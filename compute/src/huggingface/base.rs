@@ -116,7 +116,7 @@ impl MappedModel {
     }
 
     /// Whether bfloat16 holds a tensor exactly. Fails if a value is not finite.
-    fn fits_bf16(&self, tensor: &Tensor) -> Result<bool, HuggingFaceError> {
+    pub(super) fn fits_bf16(&self, tensor: &Tensor) -> Result<bool, HuggingFaceError> {
         let (mut piece, mut bits) = (vec![0.0; PIECE], 0);
         for start in tensor.range().step_by(PIECE) {
             let piece = &mut piece[..PIECE.min(tensor.range().end - start)];

@@ -100,6 +100,23 @@ pub fn export_merged(
     write_folder(directory, base.shape(), base.shape().parameter_count(), &read, options)
 }
 
+/// As [`export`], for a mapped `model` that gets this `shape`'s sequence length. It holds one tensor at a time, and takes bfloat16 if
+/// that loses nothing.
+///
+/// # Errors
+/// As [`export`].
+pub fn export_mapped(
+    directory: &Path,
+    shape: &Shape,
+    model: &MappedModel,
+    mut options: ExportOptions<'_>,
+) -> Result<(), HuggingFaceError> {
+    let is_short = shape.tensors().iter().try_fold(true, |all, tensor| Ok(all & model.fits_bf16(tensor)?))?;
+    options.precision = if is_short { Precision::Bf16 } else { Precision::F32 };
+    let read = |range| model.widened(range).into();
+    write_folder(directory, shape, model.shape().parameter_count(), &read, &options)
+}
+
 /// Exports a model from `count` parameters, which `read` gives tensor by tensor.
 fn write_folder(
     directory: &Path,

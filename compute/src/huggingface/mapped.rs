@@ -112,10 +112,16 @@ impl MappedModel {
 
     /// Some whole tensors or token rows in f32, with the `parameters` that were trained on this model merged in.
     pub(super) fn merged(&self, range: Range<usize>, trained: &TrainedShape, parameters: &[f32]) -> Vec<f32> {
+        let mut values = self.widened(range.clone());
+        trained.merge_into(range.start, &mut values, parameters);
+        values
+    }
+
+    /// Some parameters in f32. Their pages do not stay in memory.
+    pub(super) fn widened(&self, range: Range<usize>) -> Vec<f32> {
         let mut values = vec![0.0; range.len()];
         self.read(range.start, &mut values);
         self.release();
-        trained.merge_into(range.start, &mut values, parameters);
         values
     }
 

@@ -23,13 +23,13 @@ pub use chat::ChatTemplate;
 pub use chat::{Findings, Omission, Rendered};
 pub use companions::Companions;
 pub use companions::{is_licence, is_vocabulary};
-pub use config::family_name;
 pub use config::to_json as config_json;
+pub use config::{USUAL_WINDOW, family_name};
 pub use encoding::Quantization;
 pub(crate) use encoding::{BLOCK, LEVELS, Packing};
 pub use error::HuggingFaceError;
-pub use export::export_merged;
 pub use export::{ExportOptions, Precision, export};
+pub use export::{export_mapped, export_merged};
 pub use format::unsupported_format;
 #[cfg(test)]
 pub(crate) use import::save_weights;

@@ -33,9 +33,11 @@ pub struct Description {
     /// The samples of one epoch, if each site has its own dataset.
     epoch_samples: Option<u64>,
     stop_at: Option<u64>,
+    /// Whether a progress of 1 means that the session's end is reached.
+    ends_with_schedule: bool,
     /// The metric that chooses the best state, if that is not the loss.
     best_metric: Option<String>,
-    /// What `finetune` holds out of its dataset, if that is not the last tenth.
+    /// What the package's trainer holds out of its dataset, if that is not the last tenth.
     validation: Option<HeldOut>,
     /// Whether the node may ask for gradients, and send their correction.
     drift_correction: bool,
@@ -82,6 +84,7 @@ impl Description {
             samples: shared_length(manifest),
             epoch_samples: manifest.epoch_samples,
             stop_at: manifest.stop_at,
+            ends_with_schedule: manifest.stop_at == Some(manifest.training.budget_tokens),
             best_metric: manifest.best_metric.clone(),
             validation: manifest.validation,
             drift_correction: manifest.gradients().is_some(),

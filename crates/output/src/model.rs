@@ -48,14 +48,6 @@ pub struct ModelFolder {
 }
 
 impl ModelFolder {
-    /// Checks that any model could be saved to the folder at `path`.
-    ///
-    /// # Errors
-    /// It has a part of a model that is one of `inputs`, or that Driftless has not written.
-    pub fn check(path: &Path, inputs: &Inputs) -> io::Result<()> {
-        open(path)?.check(inputs, is_model_file)
-    }
-
     /// Prepares to write to the folder at `path`, which need not exist.
     ///
     /// # Errors

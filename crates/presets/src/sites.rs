@@ -2,10 +2,11 @@
 //! as the links allow.
 
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, Method};
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::plan;
+use driftless_protocol::planner::{Circumstances, Limits, Misfit, misfits, plan};
 
 use crate::settings::Requested;
 
@@ -21,6 +22,8 @@ const LEAST_SAMPLES: u32 = 256;
 const MOST_ROUNDS: f64 = 500.0;
 /// Exchanges may add this share to the time of the steps, or this many seconds if that is more.
 const WAITING: (f64, f64) = (0.5, 300.0);
+/// Masks are the default if that leaves time for this many rounds, which is what a short session has anyway.
+const ROUNDS_FOR_MASKS: f64 = 20.0;
 
 /// Gives the `outline` of a script's session this default, as far as the request leaves that open. With `corrects_drift`, its model
 /// grows by [`Manifest::added_values`], so this precedes the genesis state.
@@ -64,14 +67,49 @@ pub(crate) fn shorten_rounds(draft: &mut Manifest, requested: &Requested) {
     let Some(samples) = requested.overrides.budget_tokens.or(draft.stop_at).filter(|_| is_open) else {
         return;
     };
+    let (steps, batch) = (samples as f64 / f64::from(draft.training.batch), draft.training.batch);
+    let affordable = (steps / affordable_rounds(draft, requested, steps).min(MOST_ROUNDS)).ceil() as u32;
+    let least = LEAST_STEPS.max(LEAST_SAMPLES.div_ceil(batch)).max(draft.method.fragments().into());
+    draft.method.set_period(affordable.max(least).min(draft.method.period()));
+}
+
+/// Whether the links allow enough rounds for a `masked` session, whose updates are many times as long as compressed ones.
+#[must_use]
+pub fn allows_masks(masked: &Manifest, requested: &Requested) -> bool {
+    let steps = masked.training.budget_tokens as f64 / f64::from(masked.training.batch);
+    affordable_rounds(masked, requested, steps) >= ROUNDS_FOR_MASKS
+}
+
+/// The rounds whose exchanges a session of this many `steps` can wait for.
+fn affordable_rounds(draft: &Manifest, requested: &Requested, steps: f64) -> f64 {
+    let around = expected_sites(draft, requested);
+    let trained_fragments = draft.method.fragments() - u16::from(draft.statistics_fragment().is_some());
+    let exchange = plan(draft, &around).pace.exchange * f64::from(trained_fragments);
+    (WAITING.0 * steps / around.steps_per_second).max(WAITING.1) / exchange
+}
+
+fn expected_sites(draft: &Manifest, requested: &Requested) -> Circumstances {
     let mut peers = requested.peers;
     peers.count = peers.count.or(Some(peers.count().max(draft.required_members().into())));
-    let (around, batch) = (peers.circumstances(draft), draft.training.batch);
-    let (steps, fragments) = (samples as f64 / f64::from(batch), draft.method.fragments());
-    let trained_fragments = fragments - u16::from(draft.statistics_fragment().is_some());
-    let exchange = plan(draft, &around).pace.exchange * f64::from(trained_fragments);
-    let waiting = (WAITING.0 * steps / around.steps_per_second).max(WAITING.1);
-    let affordable = (steps / (waiting / exchange).min(MOST_ROUNDS)).ceil() as u32;
-    let least = LEAST_STEPS.max(LEAST_SAMPLES.div_ceil(batch)).max(fragments.into());
-    draft.method.set_period(affordable.max(least).min(draft.method.period()));
+    peers.circumstances(draft)
+}
+
+/// Gives the rounds of a large model the time that they take. The minimum bandwidth rises first, to at most a quarter of the expected
+/// one, since a longer deadline also means a longer wait for a site that hangs.
+pub(crate) fn fit_deadline(draft: &mut Manifest, requested: &Requested) {
+    if !draft.model.is_external() || draft.data.site_settings().is_none() {
+        return;
+    }
+    let around = expected_sites(draft, requested);
+    for misfit in misfits(draft, &around, Limits { memory: None, disk: None }, &plan(draft, &around)) {
+        if let Misfit::Slot { bytes, longest, .. } = misfit {
+            let lines = [around.lines.contributor, around.lines.voter];
+            let rates =
+                lines.into_iter().flat_map(|line| [line.up, line.down]).filter_map(|rate| rate.limit());
+            let needed = rates.map(|rate| rate / 4).fold(bytes.div_ceil(longest.max(1)), u64::min);
+            draft.slowest_link = draft.slowest_link.max(needed);
+            let seconds = bytes.div_ceil(draft.slowest_link);
+            draft.deadline.maximum = draft.deadline.maximum.max(Span::millis(1000 * seconds));
+        }
+    }
 }

@@ -88,9 +88,7 @@ pub(super) fn show(
     let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
     let stated = stored.or(budget.map(|budget| budget.for_session(&charter.manifest)));
     let terms = SessionTerms::of(&charter, manifest.creator(), stated, &arguments.all_requirements(folder)?);
-    let mut object = serde_json::json!(terms);
-    object["has_built_in_model"] = (!charter.manifest.model.is_external()).into();
-    output.result(&object, || terms.text());
+    output.result(&terms, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
     arguments.requirements().check(&charter, manifest.creator()).map_err(no_privacy)?;
     check_site_rules(folder, &charter, stated)

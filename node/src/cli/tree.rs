@@ -8,8 +8,8 @@ use super::commands::StateArgument;
 use super::commands::sessions::{SessionArgument, about};
 use super::commands::{
     accept, audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity,
-    import, invitations, join, list, manuals, members, new, peer, place, plan, predict, preview, remove, run,
-    sample, service, sessions, set, status, stop, summarize, verify,
+    import, invitations, join, labels, list, manuals, members, new, peer, plan, predict, preview, remove,
+    run, sample, service, sessions, set, status, stop, summarize, verify,
 };
 use super::{demo, overview};
 use crate::daemon::local_socket::{Question, Verb};
@@ -125,9 +125,9 @@ pub(super) enum Command {
     /// A peer of `demo`.
     #[command(name = "__peer", hide = true)]
     Peer(peer::Options),
-    /// Moves a model of the Python package into its folder.
-    #[command(name = "__place", hide = true)]
-    Place(place::Options),
+    /// Gets a script the hashes of the creator's labels.
+    #[command(name = "__labels", hide = true)]
+    Labels(sessions::SessionArgument),
     /// The serving process of `bench blobs`.
     #[command(name = "__serve-blobs", hide = true)]
     ServeBlobs(bench::ServeBlobsOptions),
@@ -200,7 +200,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Completions(options) => manuals::completions(options, output),
         Command::Man(options) => manuals::man(options, output),
         Command::Peer(options) => peer::run(options, dir()?, output).await,
-        Command::Place(options) => place::run(options, output),
+        Command::Labels(which) => labels::run(&dir()?, which, output).await,
         Command::ServeBlobs(options) => bench::serve(options).await,
         Command::ListGpus => gpu_driver::print_list().map_err(|_| CommandError::reported()),
     }

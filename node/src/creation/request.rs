@@ -12,7 +12,7 @@ use driftless_protocol::agreed::manifest::{
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::{MethodName, masking};
+use driftless_protocol::method::{Combine, MethodName, masking};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::Circumstances;
 use driftless_protocol::{Hash, PeerKey};
@@ -156,6 +156,7 @@ impl Request {
         self.wait_for_sites(manifest);
         if !matches!(self.source, Source::Manifest(_)) {
             manifest.names_best = manifest.features().early_stopping;
+            manifest.voters_resign = matches!(manifest.committee, Committee::Elected { .. });
             if manifest.method.codec() == Some(Codec::Masked) {
                 (manifest.whole_rosters, manifest.max_contributors) = (true, masking::MOST as u16);
             }
@@ -200,6 +201,37 @@ impl Request {
         let mut peers = self.peers;
         peers.count = peers.count.or(self.sites.minimum.filter(|members| *members > 1).map(u32::from));
         peers
+    }
+
+    /// Whether enough invited sites are expected for masks to hide an update, and no option needs the single updates.
+    pub(super) fn is_masked_by_default(&self) -> bool {
+        let (sites, given) = (self.sites, self.overrides);
+        let are_enough =
+            sites.minimum.is_some_and(|count| (masking::FEWEST..=masking::MOST).contains(&count.into()));
+        let takes_sum = self.named.is_none_or(|name| name == MethodName::FedAvg.into())
+            && given.codec.is_none()
+            && given.combine.unwrap_or_default() == Combine::Mean
+            && self.pacing.is_none();
+        sites.are_private && !self.is_open && !sites.declines_masks && are_enough && takes_sum
+    }
+
+    /// The same request for a script, with what `--secure-aggregation` implies.
+    pub(super) fn for_masked_script(&self) -> Request {
+        Request {
+            name: self.name.clone(),
+            source: Source::Script(Default::default()),
+            data: Vec::new(),
+            hub_datasets: Vec::new(),
+            validation: self.validation.clone(),
+            voters: self.voters.clone(),
+            named: Some(MethodName::FedAvg.into()),
+            overrides: Overrides {
+                method: Some(MethodName::FedAvg),
+                codec: Some(Codec::Masked),
+                ..self.overrides
+            },
+            ..*self
+        }
     }
 
     /// Whether the session ends with its schedule, unless it has an end already.

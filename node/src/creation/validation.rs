@@ -73,6 +73,13 @@ pub(crate) fn apply<'a>(
             return Err(CommandError::Usage(reason.into()));
         }
         Some(given) => given.extension(is_private),
+        // The other sites may have far fewer records.
+        None if !is_private
+            && !is_split
+            && let Some(less) = dataset.less_than_a_tenth()? =>
+        {
+            Some(less)
+        }
         None => ((is_private || !is_split) && dataset.has_prompts()?).then_some(HeldOut::TENTH),
     };
     let files = if let Some(Validation::Files(path)) = given { Some(path.as_path()) } else { None };

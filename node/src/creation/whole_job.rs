@@ -60,13 +60,16 @@ impl WholeJob {
         };
         let step = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
         let by_one = around.tokens as f64 / (around.steps_per_second * step);
-        let (first, alone) = (time(published, creator.down), download_seconds.min(by_one));
+        // With an early invitation, the others download from the Hub while the creator does.
+        let first = time(published, creator.down);
+        let later = if is_from_hub { (download_seconds - first).max(0.0) } else { download_seconds };
+        let alone = later.min(by_one);
         let together = (1.0 - alone / by_one) * plan(manifest, around).pace.seconds;
         Some(WholeJob {
             bytes: if is_from_hub { published } else { stored },
             is_from_hub,
             download_seconds,
-            seconds: first + download_seconds + together,
+            seconds: first + later + together,
             seconds_alone: first + (alone + together * settings.speedup?.machines) / lead(settings, request),
         })
     }

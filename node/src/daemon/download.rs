@@ -17,7 +17,25 @@ use crate::daemon::model_sources::ModelSources;
 use crate::error::CommandError;
 use driftless_network::bandwidth::Caps;
 use driftless_protocol::basics::quantity::bytes;
-use driftless_runtime::session::node::{JoinHooks, JoinProgress, Node, NodeError, Reading, outage_note};
+use driftless_runtime::session::node::{
+    EarlyAnswer, JoinHooks, JoinProgress, Node, NodeError, Reading, outage_note,
+};
+
+/// The answer to an invitation.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Found {
+    Session(Inspection),
+    Early(EarlyAnswer),
+}
+
+impl Found {
+    pub(crate) fn session(self) -> Result<Inspection, CommandError> {
+        match self {
+            Found::Session(inspection) => Ok(inspection),
+            Found::Early(_) => Err(CommandError::Failed("the creator has sent an invalid invitation".into())),
+        }
+    }
+}
 
 /// What an invitation's peers say about their session.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +78,10 @@ impl Inspection {
     }
 }
 
-pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Inspection, CommandError> {
+pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Found, CommandError> {
+    if invitation.is_early() {
+        return Ok(Found::Early(node.ask_early(invitation).await?));
+    }
     let (manifest, peer) = node.fetch_manifest(invitation).await?;
     let page = node.fetch_control_page(invitation.session, peer).await;
     let activity = page.and_then(|bytes| ControlPage::from_bytes(&bytes).ok()).map(|page| {
@@ -81,7 +102,7 @@ pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Insp
             period,
         }
     });
-    Ok(Inspection { manifest: BASE64.encode(&manifest.to_bytes()), activity })
+    Ok(Found::Session(Inspection { manifest: BASE64.encode(&manifest.to_bytes()), activity }))
 }
 
 /// Downloads the session's files and creates its folder. Returns whether the user was told that this peer only follows.

@@ -1,13 +1,13 @@
 //! The node that runs a command's session: the command's own, or the one that is running in the data folder already.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use driftless_protocol::agreed::invitation::Invitation;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
-use crate::daemon::download::{Inspection, download, inspect};
+use crate::daemon::download::{Found, download, inspect};
 use crate::daemon::foreground::{Foreground, Opening};
 use crate::daemon::local_socket::text_of;
 use crate::daemon::local_socket::{Handover, Question, Verb, ask};
@@ -18,12 +18,16 @@ use crate::error::no_privacy;
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::short;
 use crate::terminal::signals::Signals;
+use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::privacy::Ledger;
 use driftless_runtime::session::node::Reading;
+use driftless_runtime::store::size::folder_size;
 use driftless_runtime::store::{Folder, SessionFolder};
 
 /// How often the progress of another process's download is shown.
 const POLL: Duration = Duration::from_secs(1);
+/// A preparation shows its progress once it has taken this long.
+const QUIET: Duration = Duration::from_secs(3);
 /// The usual size of the main thread's stack.
 const STACK: usize = 8 << 20;
 
@@ -40,7 +44,7 @@ pub(crate) struct OtherNode {
 
 impl OtherNode {
     /// The node that is running in a data folder, unless it is stopping.
-    pub(crate) async fn find(dir: &std::path::Path) -> Option<OtherNode> {
+    pub(crate) async fn find(dir: &Path) -> Option<OtherNode> {
         let folder = Folder::open(dir).ok()?;
         let overview = ask(&folder, Question::new(Verb::Overview, None)).await.ok()?.pop()?;
         let node = OtherNode { folder, overview };
@@ -170,7 +174,7 @@ impl Host {
         &mut self,
         invitation: &Invitation,
         output: Output,
-    ) -> Result<Inspection, CommandError> {
+    ) -> Result<Found, CommandError> {
         match self {
             Host::Own(foreground) => {
                 let node = foreground.node().clone();
@@ -195,31 +199,57 @@ impl Host {
         }
     }
 
-    /// Prepares the session of this `name` on a thread of its own, while the node answers. Ctrl-C abandons that thread.
-    pub(crate) async fn prepare<T: Send + 'static>(
+    /// Awaits some `work` for a session that has no ID yet, while the node answers `status` with its `name` and with `what` is done.
+    pub(crate) async fn while_creating<T>(
         &mut self,
         name: &str,
-        work: impl FnOnce() -> T + Send + 'static,
+        what: &str,
+        work: impl Future<Output = T>,
     ) -> Result<T, CommandError> {
-        let (done, result) = tokio::sync::oneshot::channel();
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn(move || drop(done.send(work())));
-        let thread =
-            thread.map_err(|error| CommandError::Failed(format!("cannot start a thread: {error}")))?;
-        let result = match self {
+        match self {
             Host::Own(foreground) => {
-                let opening = Opening::new(Default::default(), name, "preparing the model and the dataset");
-                foreground.before(tokio::sync::watch::channel(opening).1, result).await?
+                foreground.before(watch::channel(Opening::new(Default::default(), name, what)).1, work).await
             }
             Host::Other(_) => {
                 let mut signals = Signals::new()?;
                 tokio::select! {
-                    result = result => result,
-                    () = signals.next() => return Err(CommandError::Failed("stopped".into())),
+                    result = work => Ok(result),
+                    () = signals.next() => Err(CommandError::Failed("stopped".into())),
+                }
+            }
+        }
+    }
+
+    /// Prepares the session of this `name` on a thread of its own, and shows how much that has written to `scratch`. Ctrl-C abandons
+    /// that thread.
+    pub(crate) async fn prepare<T: Send + 'static>(
+        &mut self,
+        (name, scratch): (&str, &Path),
+        work: impl FnOnce() -> T + Send + 'static,
+        output: Output,
+    ) -> Result<T, CommandError> {
+        const WHAT: &str = "preparing the model and the dataset";
+        let (done, mut result) = tokio::sync::oneshot::channel();
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn(move || drop(done.send(work())));
+        let thread =
+            thread.map_err(|error| CommandError::Failed(format!("cannot start a thread: {error}")))?;
+        let mut progress = None;
+        let showing = async {
+            loop {
+                match tokio::time::timeout(if progress.is_some() { POLL } else { QUIET }, &mut result).await {
+                    Ok(result) => return result,
+                    Err(_) => progress.get_or_insert_with(|| Progress::new(output, None)).set(
+                        0,
+                        None,
+                        format!("{WHAT}: {} written", bytes(folder_size(scratch))),
+                    ),
                 }
             }
         };
+        let result = self.while_creating(name, WHAT, showing).await;
+        progress.iter_mut().for_each(Progress::clear);
         // There is no result only if the thread has panicked.
-        result.map_err(|_| std::panic::resume_unwind(thread.join().err().unwrap_or_else(|| Box::new(()))))
+        result?.map_err(|_| std::panic::resume_unwind(thread.join().err().unwrap_or_else(|| Box::new(()))))
     }
 
     /// Downloads a session's files and creates its folder.

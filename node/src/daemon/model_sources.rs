@@ -55,6 +55,11 @@ impl ModelSources {
         }
     }
 
+    /// Whether a session with a shared dataset would get its model from the Hub, unless the cache has it.
+    pub(crate) fn prefers_hub(&self) -> bool {
+        self.folder.is_none() && self.uses_hub != Some(false)
+    }
+
     fn uses_hub(&self, manifest: &Manifest) -> bool {
         self.uses_hub.unwrap_or(!manifest.data.is_private())
     }

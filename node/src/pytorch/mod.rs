@@ -1,6 +1,7 @@
 //! Lets the Python package train a session: finds the package, decides whether to use it, and runs its trainer beside the node.
 
 mod inputs;
+mod options;
 mod package;
 mod trainer;
 mod watchdog;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CommandError;
 pub(crate) use inputs::{Inputs, model_flags};
+pub(crate) use options::{Precision, TrainerOptions};
 pub(crate) use package::Package;
 pub(crate) use trainer::{Failure, Trainer};
 

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
 
 use super::watchdog::{Reading, Watchdog};
-use super::{Choice, FAILED, Inputs, model_flags};
+use super::{Choice, FAILED, Inputs, TrainerOptions, model_flags};
 use crate::terminal::output::Output;
 
 /// The time for its last checkpoint.
@@ -32,6 +32,7 @@ pub(crate) struct Failure {
 
 pub(crate) struct Trainer {
     pub choice: Choice,
+    options: TrainerOptions,
     /// The process, or why it could not be started. It is `None` while the session is closed.
     child: Option<Result<Child, String>>,
     pub has_trained: bool,
@@ -43,9 +44,18 @@ pub(crate) struct Trainer {
 }
 
 impl Trainer {
-    pub(crate) fn new(choice: Choice) -> Trainer {
+    pub(crate) fn new(choice: Choice, options: TrainerOptions) -> Trainer {
         let (watchdog, started) = (Watchdog::default(), Instant::now());
-        Trainer { choice, child: None, has_trained: false, watchdog, hung: None, started, restarts: 0 }
+        Trainer {
+            choice,
+            options,
+            child: None,
+            has_trained: false,
+            watchdog,
+            hung: None,
+            started,
+            restarts: 0,
+        }
     }
 
     /// Starts the process for a running session of the data folder `dir`.
@@ -60,7 +70,7 @@ impl Trainer {
         let mut arguments: Vec<OsString> =
             vec!["train".into(), "--session".into(), session.prefix().unwrap_or_default().into()];
         arguments.extend(["--dir".into(), std::path::absolute(dir).unwrap_or_else(|_| dir.into()).into()]);
-        arguments.extend(self.choice.device_flag(device));
+        arguments.extend(self.choice.device_flag(device).into_iter().chain(self.options.flags()));
         if let Some((recipe, inputs)) = manifest.recipe.as_ref().zip(Inputs::read(session)) {
             arguments.extend(model_flags(recipe).into_iter().chain(inputs.flags()));
             let samples = recipe.samples.as_ref().map(|file| session.blobs().join(file.root.to_string()));
@@ -72,7 +82,11 @@ impl Trainer {
             tokio::spawn(forward(child.stdout.take(), |line| tracing::info!("{line}")));
             tokio::spawn(forward(child.stderr.take(), |line| tracing::warn!("PyTorch: {line}")));
         }
-        *self = Trainer { child: Some(child), restarts: self.restarts, ..Trainer::new(self.choice) };
+        *self = Trainer {
+            child: Some(child),
+            restarts: self.restarts,
+            ..Trainer::new(self.choice, self.options)
+        };
     }
 
     /// Ends the process if it hangs. It is called once in each `interval`, with the `exchange` in which the node waits for it.

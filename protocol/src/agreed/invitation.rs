@@ -170,6 +170,18 @@ impl Invitation {
         Ok(text)
     }
 
+    /// An invitation to a session that its `creator` is still preparing, and which therefore has no ID. The creator's node gives the
+    /// session's own invitation to those who know the `secret`.
+    pub fn early(secret: Hash, creator: PeerKey, addresses: Vec<String>) -> Invitation {
+        let (session, seats) = (Hash::of(&secret.0), vec![creator]);
+        Invitation { session, height: 0, block: secret, seats, addresses, ticket: None }.shortened()
+    }
+
+    /// Whether it is [such an invitation](Invitation::early).
+    pub fn is_early(&self) -> bool {
+        self.session == Hash::of(&self.block.0)
+    }
+
     /// Drops addresses from the end until the text is short enough.
     pub fn shortened(mut self) -> Invitation {
         self.addresses.truncate(Self::MAX_ADDRESSES);

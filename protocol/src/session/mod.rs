@@ -392,6 +392,7 @@ impl Session {
             | Message::GetCredit(_)
             | Message::Downloading(_)
             | Message::GetUnreached
+            | Message::GetLabels
             | Message::GetPeers => {}
             // Read by the driver.
             Message::Hello { .. }
@@ -402,6 +403,7 @@ impl Session {
             | Message::Validation(..)
             | Message::Downloaders(_)
             | Message::Unreached(_)
+            | Message::Labels(_)
             | Message::Follower(_)
             | Message::Show(_)
             | Message::Redeemed { .. }

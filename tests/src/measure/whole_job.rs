@@ -33,7 +33,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 30.0)]
     millions: f64,
     /// The least speedup that passes.
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = 2.5)]
     least: f64,
 }
 
@@ -87,7 +87,8 @@ pub fn run(args: &Arguments) -> Result<bool, Failure> {
         (Running::of(&mut command(&people[4], &new(1))), Running::of(&mut command(&people[0], &new(4))));
     let (alone, together, digests) = std::thread::scope(|scope| {
         let alone = scope.spawn(move || last_digest(&mut single).map(|_| begun.elapsed()));
-        let invitation = creator.event("founded")["invitation"].as_str().unwrap_or_default().to_owned();
+        let invitation =
+            creator.event("early_invitation")["invitation"].as_str().unwrap_or_default().to_owned();
         println!("the invitation came after {:.0} s", begun.elapsed().as_secs_f64());
         let join = |friend| Running::of(&mut command(friend, &format!("join {invitation} {node}")));
         let mut peers: Vec<Running> = people[1..4].iter().map(join).chain([creator]).collect();

@@ -41,7 +41,7 @@ pub fn to_json(shape: &Shape) -> Option<Value> {
 }
 
 /// The default limit of the training sequence length, because activation memory grows with it.
-const LONGEST_WINDOW: usize = 2048;
+pub const USUAL_WINDOW: usize = 2048;
 
 const MODEL_TYPES: &str = "gpt2, llama, mistral, phi3, qwen2, qwen3, smollm3";
 
@@ -60,7 +60,7 @@ pub(super) fn read(path: &Path) -> Result<Shape, HuggingFaceError> {
         }
         other => return Err(file.unsupported("model_type", MODEL_TYPES, other)),
     };
-    let window = window.unwrap_or(family.longest_window().min(LONGEST_WINDOW));
+    let window = window.unwrap_or(family.longest_window().min(USUAL_WINDOW));
     let shape = Shape::from(LanguageShape { family, window, adapters: None });
     shape.check().map_err(|error| HuggingFaceError::Shape { path: path.into(), error })?;
     Ok(shape)

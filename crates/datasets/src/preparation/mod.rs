@@ -146,18 +146,29 @@ impl<'a> Dataset<'a> {
         if self.is_split()? {
             return Ok(None);
         }
-        let (size, mut all) =
-            (if self.validation.is_some() { HeldOut::Records(0) } else { size }, Amount::default());
-        for (file, _) in self.files()?.iter().filter(|_| size != HeldOut::Records(0)) {
+        let size = if self.validation.is_some() { HeldOut::Records(0) } else { size };
+        let all = if size == HeldOut::Records(0) { Amount::default() } else { self.amount()? };
+        Chooser::new(size, all).map(Some).map_err(failed)
+    }
+
+    fn amount(&self) -> Result<Amount, DataError> {
+        let mut all = Amount::default();
+        for (file, _) in self.files()? {
             let count = &mut |example: Example<'_>| {
                 all.add(example);
                 Ok(())
             };
-            Source::open(file, self.encoding)
+            Source::open(&file, self.encoding)
                 .and_then(|source| source.read(self.columns, &mut Contents::default(), count))
                 .map_err(failed)?;
         }
-        Chooser::new(size, all).map(Some).map_err(failed)
+        Ok(all)
+    }
+
+    /// What to hold out of a dataset whose tenth is more than validation needs. A text that is read as bytes is stored as it is, and
+    /// so keeps its tenth.
+    pub fn less_than_a_tenth(&self) -> Result<Option<HeldOut>, DataError> {
+        Ok(if self.tokenizer.is_some() { self.amount()?.enough() } else { None })
     }
 
     /// Each path with the split of all its files, if that is not for them to say.

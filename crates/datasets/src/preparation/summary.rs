@@ -103,6 +103,16 @@ impl Summary {
     /// least twice as long, because the other sites' samples are unknown and the manifest is not secret.
     pub fn context(&self, limit: usize, is_private: bool) -> usize {
         let longest = self.extents.iter().map(|extent| extent.last.max(1)).max().unwrap_or(limit);
+        Summary::room_for(longest, limit, is_private)
+    }
+
+    /// The same for the conversations and completions alone, which lose what is cut off. Documents are only divided.
+    pub fn context_of_prompts(&self, limit: usize, is_private: bool) -> usize {
+        let prompts = self.extents.iter().filter(|extent| !extent.is_document);
+        Summary::room_for(prompts.map(|extent| extent.last).fold(1, usize::max), limit, is_private)
+    }
+
+    fn room_for(longest: usize, limit: usize, is_private: bool) -> usize {
         limit.min(if is_private { (2 * longest).next_power_of_two() } else { longest.next_multiple_of(STEP) })
     }
 

@@ -4,6 +4,10 @@ use driftless_protocol::agreed::manifest::HeldOut;
 
 use crate::datasets::{Example, Split};
 
+/// A validation set of this many conversations, or of this many bytes of text, measures the loss to about 2% or better.
+const ENOUGH_PROMPTS: f64 = 1000.0;
+const ENOUGH_BYTES: f64 = 4e6;
+
 /// What a dataset has to choose from.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Amount {
@@ -18,6 +22,12 @@ impl Amount {
         let Example::Document { text, begins, .. } = example else { return self.prompts += 1 };
         self.documents += u64::from(begins);
         self.document_bytes += text.len() as u64;
+    }
+
+    /// The share that is enough for validation, if that is less than a tenth.
+    pub(super) fn enough(self) -> Option<HeldOut> {
+        let share = (ENOUGH_PROMPTS / self.prompts as f64).min(ENOUGH_BYTES / self.document_bytes as f64);
+        (share < 0.1).then_some(HeldOut::Share(share as f32))
     }
 }
 

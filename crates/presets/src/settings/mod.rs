@@ -159,7 +159,8 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         .map(|rates| rates.into_iter().filter_map(|rate| rate.limit()).min());
     let link = up.map(|up| PlannedLink::new(up, down.unwrap_or(up.saturating_mul(ENOUGH_DOWNLINK))));
     manifest.planned_link = link.filter(|_| is_shared);
-    // The search may have raised the deadline.
+    sites::fit_deadline(&mut manifest, requested);
+    // The deadline may have been raised.
     wait_for_sites(&mut manifest, requested);
     let clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
     manifest.clip = clip.and(manifest.clip).or(clip);

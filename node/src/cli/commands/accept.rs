@@ -11,8 +11,8 @@ use crate::daemon::saved;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
-use driftless_runtime::session::node::Reply;
-use driftless_runtime::store::Folder;
+use driftless_runtime::session::node::{Reply, folder_for_early};
+use driftless_runtime::store::{Folder, SessionFolder};
 
 /// Connect to a joiner that cannot reach this node, with the reply that its `join` has printed.
 ///
@@ -40,13 +40,16 @@ pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result
             "this is your own reply; send it to the person who invited you".into(),
         ));
     }
-    let sessions = folder.sessions()?.into_iter().filter(|session| !saved::has_left(session));
-    let mut ids = sessions.filter_map(|session| Some(session.manifest().ok()?.id()));
-    let session = ids.find(|id| reply.is_for(*id)).ok_or_else(elsewhere)?;
-    reply.store(&folder.session(session))?;
-    let object = json!({ "event": "accepted", "session": short(session), "key": reply.key });
+    let id_of = |session: &SessionFolder| Some(session.manifest().ok()?.id());
+    let mut sessions = folder.sessions()?.into_iter().filter(|session| !saved::has_left(session));
+    let found = sessions.find(|session| id_of(session).is_some_and(|id| reply.is_for(id)));
+    let found = found.or_else(|| folder_for_early(&folder, &reply)).ok_or_else(elsewhere)?;
+    reply.store(&found)?;
+    // A session that is being prepared has no ID yet.
+    let session = id_of(&found).map(short);
+    let object = json!({ "event": "accepted", "session": session, "key": reply.key });
     output.result(&object, || format!("accepted the reply of {}", reply.key.short()));
-    output.note(&match reach::ask(&folder, Some(short(session)), Changes::default()).await {
+    output.note(&match reach::ask(&folder, session, Changes::default()).await {
         Ok(verdict) => format!(
             "this node now keeps dialling the joiner, whose `join` must be running. If they are not connected after two \
              minutes, they need {}",

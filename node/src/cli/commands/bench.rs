@@ -148,7 +148,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
     let pretrained = options.pretrained.model(None);
     let (shape, training, base) = match &pretrained {
         Some(model) => {
-            let model = model.fetch(Files::All, hub, None).await?;
+            let model = model.fetch(Files::All, hub).await?;
             let tuned = model.tuning()?;
             let draft = tuned.draft(Overrides::default())?;
             check_size(&draft).map_err(|error| CommandError::Failed(error.to_string()))?;

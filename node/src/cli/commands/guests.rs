@@ -152,7 +152,13 @@ pub(crate) async fn revoke(dir: &Path, options: &RevokeOptions, output: Output) 
     let question = if is_key {
         Question { key: Some(resolve(&folder, &typed, which)?), ..about(Verb::Revoke, which) }
     } else {
-        let Invitation { ticket, session, .. } = Invitation::from_text(&read_invitation(what)?)?;
+        let invitation = super::early::known(dir, Invitation::from_text(&read_invitation(what)?)?)?;
+        if invitation.is_early() {
+            let reason =
+                "this invitation's session does not exist; stopping its `new` ends the invitation too";
+            return Err(CommandError::Failed(reason.into()));
+        }
+        let Invitation { ticket, session, .. } = invitation;
         let nothing = "there is nothing to revoke: this invitation grants no right to train or to follow a closed session";
         let ticket = ticket.filter(|ticket| !is_follower_ticket(&folder.session(session), ticket));
         let ticket = ticket.ok_or_else(|| CommandError::Usage(nothing.into()))?;

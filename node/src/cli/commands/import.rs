@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::Family;
-use driftless_compute::huggingface::{self, Companions, ExportOptions};
+use driftless_compute::huggingface::{self, Companions, ExportOptions, MappedModel};
 use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
-use crate::creation::fine_tuning::check_loadable;
 use crate::creation::hub::{Files, Hub};
 use crate::creation::source::pretrained::Pretrained;
 use crate::error::CommandError;
@@ -17,6 +16,7 @@ use crate::terminal::hints::{dir_flag, quoted};
 use crate::terminal::output::Output;
 use driftless_protocol::basics::quantity::bytes;
 use driftless_runtime::store::Folder;
+use driftless_runtime::store::size::folder_size;
 
 /// Validate a Hugging Face model (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
 /// --from`.
@@ -37,7 +37,7 @@ pub(crate) struct Options {
     pub context: Option<usize>,
 }
 
-/// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.
+/// Validates the model and copies it to `DIR/imports/NAME`, with normalized tensor names.
 pub(crate) async fn run(
     options: &Options,
     dir: &Path,
@@ -47,15 +47,13 @@ pub(crate) async fn run(
     let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
     let scratch = tempfile::tempdir().map_err(failed)?;
     let model = Pretrained { folder: options.folder.clone(), ..Pretrained::default() };
-    check_loadable(&huggingface::read_shape(&model.fetch(Files::Settings, hub, None).await?.folder)?)?;
-    let from = model.fetch(Files::All, hub, None).await?.folder;
-    let whole = huggingface::import(&from)?.with_vocabulary(&from, scratch.path())?;
-    let imported = match options.context {
-        Some(context) => {
-            whole.with_context(context).map_err(|error| CommandError::Usage(format!("--context: {error}")))?
-        }
-        None => whole,
-    };
+    let from = model.fetch(Files::All, hub).await?.folder;
+    let (model, tokenizer) =
+        (MappedModel::of_folder(&from)?, huggingface::find_tokenizer(&from, scratch.path())?);
+    let shape = options
+        .context
+        .map_or(Ok(*model.shape()), |context| huggingface::with_context(*model.shape(), context));
+    let shape = shape.map_err(|error| CommandError::Usage(format!("--context: {error}")))?;
     let absolute = std::path::absolute(&options.folder)
         .map_err(|source| CommandError::File { path: options.folder.clone(), source })?;
     let own = || absolute.file_name().and_then(|name| name.to_str()).map(str::to_owned);
@@ -75,12 +73,10 @@ pub(crate) async fn run(
     let companions = Companions::of_folder(&from)?;
     companions.warnings().for_each(|warning| output.note(&warning));
     crate::creation::source::pretrained::refuse_adapter(&from)?;
-    let how =
-        ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
+    let how = ExportOptions { tokenizer: tokenizer.as_deref(), companions, ..ExportOptions::default() };
     let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;
-    huggingface::export(folder.staging(), &imported.shape, &imported.parameters, &how)?;
+    huggingface::export_mapped(folder.staging(), &shape, &model, how)?;
     folder.commit(&Inputs::new([&from]), |_| false).map_err(files::failed(&kept))?;
-    let shape = imported.shape;
     let language = shape.language();
     let language = language.ok_or_else(|| {
         CommandError::Failed(format!(
@@ -103,7 +99,7 @@ pub(crate) async fn run(
         "context": language.window,
         "positions": language.family.positions(),
         "vocabulary": language.family.vocabulary(),
-        "tokenizer": imported.tokenizer.is_some(),
+        "tokenizer": tokenizer.is_some(),
     });
     output.result(&object, || {
         format!(
@@ -111,7 +107,7 @@ pub(crate) async fn run(
              length {}.\nCreate a session from it with:\n\n  driftless new NAME{} --from {} --data FILE...\n",
             huggingface::family_name(&language.family),
             shape.parameter_count(),
-            bytes(4 * shape.parameter_count() as u64),
+            bytes(folder_size(&kept)),
             language.window,
             dir_flag(),
             quoted(kept.display())

@@ -9,7 +9,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use driftless_protocol::agreed::manifest::Manifest;
 
-use super::{open_sessions, replying};
+use super::{early, open_sessions, replying};
 use crate::cli::costs::{Costs, DatasetCopy};
 use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, TableFileFlags};
 use crate::cli::terms::{self, TermsFlags};
@@ -25,7 +25,7 @@ use crate::terminal::output::Output;
 use crate::terminal::prompt;
 use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::{advice, gpu_driver};
-use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note};
+use driftless_runtime::session::node::{NodeError, Reply, private_addresses_note, resolve_early};
 use driftless_runtime::store::size::folder_size;
 use driftless_runtime::store::{Folder, SessionFolder};
 
@@ -92,7 +92,7 @@ pub(crate) struct Options {
     /// Join even if the estimate exceeds the free disk space, the free memory or a limit.
     #[arg(long)]
     pub force: bool,
-    /// Let a training script do the training, instead of an engine that this command starts. `python -m driftless join` passes this.
+    /// Let a training script do the training, instead of an engine that this command starts.
     #[arg(long, conflicts_with = "follow")]
     pub script: bool,
     /// Download and keep all shards of a large dataset, so that the others can train while the creator is offline [default:
@@ -129,34 +129,46 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
             "this is a reply, not an invitation; the inviter passes it to `driftless accept`".into(),
         ));
     }
-    let invitation = Invitation::from_text(&text)?;
+    let received = early::known(&dir, Invitation::from_text(&text)?)?;
     typed.contribute = options.follow.then_some(false);
-    let given = typed.clone();
-    let (typed, invitation) = saved::joined_before(&dir, typed, invitation)?;
-    let config = typed.resolve(dir)?;
+    let given = typed;
+    let (mut typed, mut invitation) = saved::joined_before(&dir, given.clone(), received.clone())?;
+    let mut config = typed.resolve(dir.clone())?;
     if let Some(path) = options.data.iter().chain(&options.base).find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
     let sources =
         ModelSources::new(options.base.as_deref(), (options.hub || options.no_hub).then_some(options.hub));
     let mut host = Host::start(&given, &config, output).await?;
-    let own = host.folder().session(invitation.session);
-    match &host {
-        Host::Own(foreground) => foreground.say_started(),
-        Host::Other(node) if node.has(&own) && !options.terms.show_terms => {
-            return Err(CommandError::Failed(
-                "this session is running already; `driftless status` shows it".into(),
-            ));
-        }
-        Host::Other(_) => {}
+    if let Host::Own(foreground) = &host {
+        foreground.say_started();
     }
-    let (is_known, mut has_replied) = (own.exists(), false);
+    let hub = typed.clone().hub(Some(dir.clone()), output);
+    let (mut has_replied, mut has_agreed) = (false, options.yes);
+    if received.is_early() {
+        say_contacting(&received, output);
+        let awaited =
+            early::await_session(&mut host, &received, (options, &config), (&sources, &hub), output).await?;
+        (has_replied, has_agreed) = (awaited.has_replied, has_agreed || awaited.has_agreed);
+        (typed, invitation) = saved::joined_before(&dir, given.clone(), awaited.invitation)?;
+        config = typed.resolve(dir)?;
+    }
+    let own = host.folder().session(invitation.session);
+    if matches!(&host, Host::Other(node) if node.has(&own)) && !options.terms.show_terms {
+        return Err(CommandError::Failed(
+            "this session is running already; `driftless status` shows it".into(),
+        ));
+    }
+    let is_known = own.exists();
     let (manifest, inspection) = match is_known {
         true => (own.manifest()?, None),
         false => {
-            say_contacting(&invitation, output);
-            let inspection;
-            (inspection, has_replied) = replying::inspect(&mut host, &invitation, options, output).await?;
+            if !received.is_early() {
+                say_contacting(&invitation, output);
+            }
+            let (found, replied) = replying::inspect(&mut host, &invitation, options, output).await?;
+            has_replied |= replied;
+            let inspection = found.session()?;
             (inspection.manifest(&invitation)?, Some(inspection))
         }
     };
@@ -205,7 +217,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         if !options.force {
             costs.check(host.folder(), folder_size(own.path()))?;
         }
-        if costs.are_large() && !options.yes && prompt::is_possible(output) {
+        if costs.are_large() && !has_agreed && prompt::is_possible(output) {
             output.status(shown.insert(terms::text(&own, &manifest, &options.terms, budget)?));
             if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
                 return Err(CommandError::Failed(
@@ -242,7 +254,6 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     let mut inputs = None;
     if let Some(recipe) = recipe.as_ref().filter(|_| needs_inputs) {
-        let hub = typed.clone().hub(Some(config.node.dir.clone()), output);
         let model = host
             .wait_for(&invitation, sources.for_pytorch(&hub, manifest.manifest(), recipe.model_bytes))
             .await??;
@@ -258,6 +269,9 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         if recipe.is_some() { (&[][..], &[][..]) } else { (&options.data[..], &options.columns.names[..]) };
     host.download(&invitation, data, sources, &typed, output).await?;
     inputs.map(|inputs| inputs.write(&own)).transpose()?;
+    if received.is_early() {
+        resolve_early(&own, &received, &invitation.to_text()?)?;
+    }
     // After a restart, the inviter needs the port that the reply has named.
     has_replied.then(|| reach::publish_if_open(&own, manifest.manifest())).transpose()?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
@@ -309,8 +323,7 @@ fn check_inputs(manifest: &Manifest, options: &Options, sources: &ModelSources) 
 fn advise(manifest: &Manifest, typed: &Settings, config: &Config, output: Output) {
     if manifest.model.is_external() && !output.is_json() {
         output.note(
-            "note: a script trains this session, and this command would only wait for it. Ask the creator for that script, or for \
-             the options of `python -m driftless finetune --join INVITATION`",
+            "note: a script trains this session, and this command would only wait for it. Ask the creator for that script",
         );
     }
     let is_open =
@@ -345,12 +358,15 @@ fn costs_of(
 
 /// `driftless plan INVITATION`: shows what `join` would, and fails if the session does not fit.
 pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Result<(), CommandError> {
-    let invitation = Invitation::from_text(&read_invitation(argument)?)?;
+    let mut invitation = early::known(&dir, Invitation::from_text(&read_invitation(argument)?)?)?;
     let config = Settings::default().resolve(dir)?;
     let config = Config { upnp: false, ..config };
     let mut host = Host::start(&Settings::default(), &config, output).await?;
     say_contacting(&invitation, output);
-    let inspection = host.inspect(&invitation, output).await?;
+    if invitation.is_early() {
+        invitation = early::invitation_in(host.inspect(&invitation, output).await?)?;
+    }
+    let inspection = host.inspect(&invitation, output).await?.session()?;
     let (manifest, own) = (inspection.manifest(&invitation)?, host.folder().session(invitation.session));
     let pytorch = engine_of(manifest.manifest(), &own, &config).await;
     let model = (&ModelSources::new(None, None), host.folder());

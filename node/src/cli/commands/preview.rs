@@ -4,14 +4,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::Tokenizer;
-use driftless_compute::huggingface::{self, Companions, HuggingFaceError, Imported};
+use driftless_compute::huggingface::{self, Companions, HuggingFaceError, USUAL_WINDOW};
 use driftless_compute::sequences::Sample;
 use driftless_protocol::agreed::manifest::HeldOut;
 use serde::Serialize;
 
 use crate::cli::flags::{ColumnFlag, ValidationFlag};
+use crate::creation::fine_tuning::FineTuning;
 use crate::creation::hub::{Files, Hub};
-use crate::creation::source::pretrained;
+use crate::creation::request::Request;
+use crate::creation::source::{Source, pretrained, texts};
 use crate::creation::validation;
 use crate::error::CommandError;
 use crate::inference::generation::end_token;
@@ -22,8 +24,6 @@ use driftless_datasets::preparation::Reads;
 
 /// The most characters that are shown of one span.
 const SHOWN: usize = 1200;
-/// The default sequence length for a model that only the Python package trains.
-const OTHER_CONTEXT: usize = 2048;
 
 /// Show what `new --from` would train on: the dataset's format, files and lengths, and its first samples with the
 /// learned text in [[double brackets]].
@@ -49,7 +49,7 @@ pub(crate) struct Options {
     /// A Hugging Face tokenizer.json to use instead of the model's.
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
-    /// The sequence length [default: the one that `new` would choose].
+    /// The sequence length [default: the one that `new --lora` would choose].
     #[arg(long, value_name = "TOKENS")]
     pub context: Option<usize>,
     /// The number of samples to show [default: 3, or all with --json].
@@ -90,25 +90,22 @@ struct Span<'a> {
 struct Model {
     tokenizer: Option<PathBuf>,
     companions: Option<PathBuf>,
-    /// The value of `--context`, or the model's default.
+    /// The value of `--context`, or the most that the default grows to.
     context: usize,
+    /// What is trained, unless `--context` is given or only PyTorch supports the model.
+    tuned: Option<FineTuning>,
 }
 
 fn model_of(options: &Options, folder: &Path, scratch: &Path, output: Output) -> Result<Model, CommandError> {
-    let context = match (huggingface::read_shape(folder), options.context) {
-        (Err(HuggingFaceError::Unsupported { .. }), given) => given.unwrap_or(OTHER_CONTEXT),
-        (shape, None) => shape?.text().map_or(0, |text| text.context),
-        (shape, Some(given)) => {
-            let model = Imported { shape: shape?, parameters: Vec::new(), tokenizer: None };
-            model
-                .with_context(given)
-                .map(|_| given)
-                .map_err(|error| CommandError::Usage(format!("--context: {error}")))?
-        }
+    let tuned = match huggingface::read_shape(folder) {
+        Err(HuggingFaceError::Unsupported { .. }) => None,
+        shape => Some(FineTuning::new(shape?, options.context, None, None)?.with_adapters()),
     };
+    let longest = tuned.map_or(USUAL_WINDOW, |tuned| texts::longest_context(tuned.shape));
+    let (context, tuned) = (options.context.unwrap_or(longest), tuned.filter(|_| options.context.is_none()));
     let (tokenizer, companions) =
         pretrained::text_files(folder, options.tokenizer.as_deref(), scratch, output)?;
-    Ok(Model { context, tokenizer, companions })
+    Ok(Model { context, tuned, tokenizer, companions })
 }
 
 pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<(), CommandError> {
@@ -121,7 +118,6 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     let dataset = Dataset::new(&data, &options.columns.names, reads)?.encoded_in(options.encoding);
     let has_own_split = dataset.is_split()?;
     let (dataset, held_out) = validation::apply(dataset, options.validation.value.as_ref(), false)?;
-    let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;
     let most = options.samples.unwrap_or(if output.is_json() { usize::MAX } else { 3 });
     let end_token = match reads.companions.zip(reads.tokenizer).filter(|_| options.tokens) {
         Some((companions, tokenizer)) => {
@@ -130,7 +126,6 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         None => None,
     };
     let (mut shown, mut count) = (Vec::new(), 0);
-    // The default context is shorter than the model's only if every sample fits into it.
     let summary = dataset.samples(&mut |sample, split| {
         count += 1;
         let is_validation = split == Split::Validation;
@@ -154,7 +149,13 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
         }
         Ok(())
     })?;
-    let context = if is_fixed { model.context } else { summary.context(model.context, false) };
+    let context = match model.tuned {
+        Some(tuned) if !dataset.needs_tokens()? => tuned.shape.window,
+        Some(tuned) => {
+            texts::context(tuned, &summary, &Request::new("", Source::Pretrained(Default::default())))
+        }
+        None => options.context.unwrap_or_else(|| summary.context(model.context, false)),
+    };
     for line in summary.notes(context)?.into_iter().chain([summary.held_out(context)]) {
         if output.is_json() { output.note(&line) } else { output.text(&line) }
     }

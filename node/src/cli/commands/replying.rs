@@ -6,7 +6,7 @@ use driftless_protocol::agreed::invitation::Invitation;
 use serde_json::json;
 
 use super::join::Options;
-use crate::daemon::download::Inspection;
+use crate::daemon::download::Found;
 use crate::daemon::host::Host;
 use crate::daemon::reach::{self, Changes, NextStep, RELAY_COMMAND, SUGGESTED_STUN, Verdict};
 use crate::error::CommandError;
@@ -29,7 +29,7 @@ pub(super) async fn inspect(
     invitation: &Invitation,
     options: &Options,
     output: Output,
-) -> Result<(Inspection, bool), CommandError> {
+) -> Result<(Found, bool), CommandError> {
     let (folder, began) = (host.folder().clone(), Instant::now());
     let mut found = None;
     let advising = async {

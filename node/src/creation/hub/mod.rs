@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use driftless_compute::huggingface;
 use driftless_datasets::datasets;
+use driftless_network::bandwidth::Caps;
 use driftless_network::blobs::Traffic;
 
 use crate::error::CommandError;
@@ -74,6 +75,23 @@ impl Hub {
         traffic: Arc<Traffic>,
     ) -> Result<PathBuf, CommandError> {
         self.connect(Some(traffic))?.weights(name, parameters).await
+    }
+
+    /// Downloads a model for a session that does not exist yet, within these `caps`, unless it has more than `most` bytes of weights.
+    pub(crate) async fn in_advance(&self, name: Name<'_>, most: u64, caps: Caps) -> Result<(), CommandError> {
+        let connection = self.connect(Some(Arc::new(Traffic::new(caps))))?;
+        connection.model(name, Files::ForPytorch { most }).await.map(drop)
+    }
+
+    /// The name and the bytes of the weights that a model's `folder` in the cache still lacks.
+    pub(crate) async fn missing_weights(&self, folder: &Path) -> Result<Option<(String, u64)>, CommandError> {
+        let pinned = Name::pinned_model(folder).filter(|_| weight_bytes(folder).is_none());
+        let Some(name) = pinned.as_deref().and_then(Name::of_pinned) else { return Ok(None) };
+        let Connection { client: Some(client), cache, output } = self.connection()? else { return Ok(None) };
+        let snapshot = Snapshot::find(name, cache, Some(client), *output).await?;
+        let weights = weights_of(&snapshot).await?;
+        let bytes = snapshot.size_of(&weights.iter().map(String::as_str).collect::<Vec<_>>());
+        Ok(pinned.clone().map(|name| (name, bytes)).filter(|_| bytes > 0))
     }
 
     /// The same as [`Hub::model`] for the arguments of `--data`.
@@ -272,14 +290,19 @@ const OF_PROCESSOR: [&str; 5] = [
 /// The most that a model's configuration, index and headers take.
 const SETTINGS_BYTES: u64 = 8 << 20;
 
+/// The files with a model's weights.
+async fn weights_of(snapshot: &Snapshot<'_>) -> Result<Vec<String>, CommandError> {
+    let (has, single) = (|file: &str| snapshot.files().any(|name| name == file), "model.safetensors");
+    if has(single) || !has(INDEX) {
+        return Ok(vec![single.into()]);
+    }
+    snapshot.fetch(&[INDEX]).await?;
+    Ok(huggingface::listed_weights(&snapshot.folder().join(INDEX))?.into_iter().collect())
+}
+
 /// Downloads a model's weights, unless they have more than `most` bytes.
 async fn fetch_weights(snapshot: &Snapshot<'_>, most: u64) -> Result<(), CommandError> {
-    let (has, mut weights) =
-        (|file: &str| snapshot.files().any(|name| name == file), vec!["model.safetensors".to_owned()]);
-    if !has(&weights[0]) && has(INDEX) {
-        snapshot.fetch(&[INDEX]).await?;
-        weights = huggingface::listed_weights(&snapshot.folder().join(INDEX))?.into_iter().collect();
-    }
+    let weights = weights_of(snapshot).await?;
     let weights: Vec<&str> = weights.iter().map(String::as_str).collect();
     match snapshot.size_of(&weights) > most {
         true => Err(CommandError::Failed("its weights are larger than the session's model".into())),

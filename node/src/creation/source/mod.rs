@@ -9,7 +9,6 @@ mod other_data;
 pub(crate) mod parent;
 pub(crate) mod preset;
 pub(crate) mod pretrained;
-mod pytorch;
 pub(crate) mod recipe;
 pub(crate) mod schema;
 mod scope;

@@ -12,10 +12,13 @@ use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
 use crate::creation::hub::Name;
 use crate::creation::outlook::Outlook;
-use crate::creation::request::{Creator, Request};
+use crate::creation::request::{Creator, Request, for_estimates};
 use crate::creation::{forecast, step_size, tuning};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_protocol::basics::quantity::bytes;
+use driftless_protocol::planner;
+use driftless_runtime::engine::memory;
 use driftless_runtime::session::node::SessionFiles;
 
 /// A session without an end does most of its training after its schedule, at this share of the peak learning rate.
@@ -51,6 +54,7 @@ pub(in crate::creation) fn untrained(
     seed: [u8; 32],
     creator: Creator<'_>,
 ) -> Result<Draft, CommandError> {
+    check_memory(&model.preset, request, creator.will_run)?;
     let start = Start {
         preset: model.preset.clone(),
         columns: &model.text.columns,
@@ -60,6 +64,21 @@ pub(in crate::creation) fn untrained(
         prepared: None,
     };
     draft(start, request, seed, creator)
+}
+
+/// Refuses a model before its initial parameters are allocated, if it cannot be trained here, or only held unless it `will_run`.
+fn check_memory(preset: &Preset, request: &Request, will_run: bool) -> Result<(), CommandError> {
+    let needs = planner::memory(&for_estimates(preset.clone()), request.peers.count(), 1);
+    // The initial parameters exist twice while their pages are made.
+    let least = 8 * preset.model.parameters();
+    match memory::total().filter(|total| least > *total) {
+        None => Ok(()),
+        Some(total) => Err(CommandError::Failed(format!(
+            "this session does not fit: it needs about {} of memory, but this machine has {}; use a smaller model",
+            bytes(if will_run { needs.total().max(least) } else { least }),
+            bytes(total)
+        ))),
+    }
 }
 
 pub(in crate::creation) fn pretrained(

@@ -11,7 +11,7 @@ use driftless_protocol::planner;
 
 use super::new_tokens::NewTokens;
 use super::texts::TextOptions;
-use super::{adapter, pytorch};
+use super::{adapter, recipe};
 use crate::creation::config::{self, TermsError};
 use crate::creation::fine_tuning::{FineTuning, check_loadable};
 use crate::creation::hub::{Files, Hub};
@@ -53,19 +53,14 @@ pub(super) struct Weights {
 
 impl Pretrained {
     /// Downloads these `files` if the model is on the Hub, and returns it with its folder.
-    /// An unsupported model is refused with the commands that train it with PyTorch, for the `request` if there is one.
-    pub(crate) async fn fetch(
-        &self,
-        files: Files,
-        hub: &Hub,
-        request: Option<&Request>,
-    ) -> Result<Pretrained, CommandError> {
+    pub(crate) async fn fetch(&self, files: Files, hub: &Hub) -> Result<Pretrained, CommandError> {
         let (mut model, mut folder) = (self.clone(), hub.model(&self.folder, Files::Settings).await?);
         if adapter::is_alone_in(&folder) {
             model = adapter::with_base(model, &folder)?;
             folder = hub.model(&model.folder, Files::Settings).await?;
         }
-        huggingface::read_shape(&folder).map_err(|error| pytorch::instead(error, &model, request))?;
+        huggingface::read_shape(&folder)
+            .map_err(|error| recipe::unsupported(error, "use `driftless new`"))?;
         let folder = if files == Files::All { hub.model(&model.folder, files).await? } else { folder };
         Ok(Pretrained { folder, ..model })
     }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use driftless_compute::huggingface::{self, HuggingFaceError, Quantization};
 use driftless_protocol::agreed::manifest::{Manifest, Recipe};
-use driftless_runtime::engine::device::Device;
 use serde::Deserialize;
 
 use super::Source;
@@ -18,8 +17,9 @@ use crate::creation::listing::list_file;
 use crate::creation::request::Request;
 use crate::creation::scratch::Scratch;
 use crate::creation::tuning::{EPOCHS, INSTRUCTION_EPOCHS};
+use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use crate::pytorch::{self, EngineName, Inputs, model_flags};
+use crate::pytorch::{self, Choice, Inputs, model_flags};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 
@@ -47,31 +47,47 @@ struct Description {
     sizes: Sizes,
 }
 
-/// Whether the package could stand in for the built-in engine with this request. It counts samples, and not tokens.
-fn suits(model: &Pretrained, settings: &Path, request: &Request) -> bool {
-    let is_unsupported =
-        matches!(huggingface::read_shape(settings), Err(HuggingFaceError::Unsupported { .. }));
-    let has_epochs = request.overrides.budget_tokens.is_none() && !request.is_forever;
-    is_unsupported && has_epochs && model.text.tokenizer.is_none() && !request.data.is_empty()
+/// Says how the package can train a model that the built-in engine refuses with this `error`, if it can.
+pub(super) fn unsupported(error: HuggingFaceError, remedy: &str) -> CommandError {
+    match error {
+        HuggingFaceError::Unsupported { .. } => CommandError::Failed(format!(
+            "{error}.\nIf transformers loads it as a causal language model, PyTorch can fine-tune it. For that, {remedy}"
+        )),
+        error => error.into(),
+    }
 }
 
-/// Turns the request for an unsupported model into one for the package's trainer. Any other stays as it is.
+/// The package's trainer, if the built-in engine does not support the model whose `settings` are in this folder.
+pub(crate) async fn trainer_for(
+    model: &Pretrained,
+    settings: &Path,
+    request: &Request,
+    config: &Config,
+) -> Result<Option<Choice>, CommandError> {
+    let Err(error @ HuggingFaceError::Unsupported { .. }) = huggingface::read_shape(settings) else {
+        return Ok(None);
+    };
+    // The trainer counts samples, and not tokens.
+    let choice = if request.overrides.budget_tokens.is_some() || request.is_forever {
+        Err("give the length with --epochs".into())
+    } else if model.text.tokenizer.is_some() {
+        Err("leave out --tokenizer".into())
+    } else if request.data.is_empty() {
+        Err("give --data".into())
+    } else {
+        pytorch::required(config.engine.unwrap_or_default(), &config.compute.device).await
+    };
+    choice.map(Some).map_err(|remedy| unsupported(error, &remedy))
+}
+
+/// Downloads the model, and turns the request into one for the package's trainer.
 pub(crate) async fn adopt(
     request: &mut Request,
-    (engine, device): (EngineName, &Device),
-    (hub, dir): (&Hub, &Path),
+    choice: Choice,
+    (hub, config): (&Hub, &Config),
     output: Output,
 ) -> Result<(), CommandError> {
-    let Source::Pretrained(model) = &request.source else { return Ok(()) };
-    if !suits(model, &hub.model(&model.folder, Files::Settings).await?, request) {
-        return Ok(());
-    }
-    let choice = pytorch::required(engine, device).await;
-    let Ok(choice) = choice.inspect_err(|remedy| {
-        output.note(&format!("note: to let this command train the model with PyTorch, {remedy}"))
-    }) else {
-        return Ok(());
-    };
+    let (Source::Pretrained(model), dir) = (&request.source, &config.node.dir) else { return Ok(()) };
     output.note("note: the built-in engine does not support this model, so all peers train it with PyTorch");
     let mut inputs = Inputs {
         model: hub.model(&model.folder, Files::ForPytorch { most: u64::MAX }).await?,
@@ -91,7 +107,7 @@ pub(crate) async fn adopt(
         vec!["describe".into(), "--dir".into(), dir.into(), "--out".into(), folder.path().into()];
     arguments.extend(model_flags(&recipe).into_iter().chain(inputs.flags()));
     arguments.extend(request.sites.are_private.then(|| "--private".into()));
-    arguments.extend(choice.device_flag(device));
+    arguments.extend(choice.device_flag(&config.compute.device).into_iter().chain(config.pytorch.flags()));
     let found: Description =
         choice.package.ask(&arguments, |line| output.note(line)).await.map_err(CommandError::Failed)?;
 

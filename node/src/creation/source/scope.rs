@@ -30,7 +30,6 @@ pub(crate) enum Scope {
     Epochs,
     Forever,
     Method,
-    SecureAggregation,
     Planner,
     Seats,
     Seed,
@@ -115,9 +114,6 @@ impl Scope {
                 "to a built-in model without a table's schema, since others have no end by default",
             ),
             Scope::Method => (is_new, "to a new session without --manifest"),
-            Scope::SecureAggregation => {
-                (is_new && !matches!(source, Pretrained(_)), "without --from and --manifest")
-            }
             Scope::Planner => {
                 let is_asynchronous = match source {
                     Parent(parent) => parent.manifest.method.is_asynchronous(),

@@ -53,6 +53,8 @@ impl Script {
         let pools_epochs = pools_epochs(&bytes);
         drop(bytes);
         let mut statistics: u64 = table.statistics.iter().map(|tensor| tensor.values() as u64).sum();
+        let masked = self.masked(request, (parameters.len() as u64, statistics), creator)?;
+        let request = masked.as_ref().unwrap_or(request);
         let mut config = self.config(request, parameters.len() as u64, statistics > 0, creator)?;
         let data = match request.sites.are_private {
             true => Data::Sites(request.site_settings(samples)),
@@ -122,6 +124,32 @@ impl Script {
             crate::creation::epochs::pool(&mut draft.manifest, samples, request, creator.output);
         }
         Ok(draft)
+    }
+
+    /// The request with masks, if they are its default and the links allow them for this many `parameters`.
+    fn masked(
+        &self,
+        request: &Request,
+        (parameters, statistics): (u64, u64),
+        creator: Creator<'_>,
+    ) -> Result<Option<Request>, CommandError> {
+        let takes_mean = self.outer_learning_rate.or(self.outer_momentum).is_none();
+        if !request.is_masked_by_default() || !takes_mean {
+            return Ok(None);
+        }
+        let masked = request.for_masked_script();
+        let config = self.config(&masked, parameters, statistics > 0, creator)?;
+        let mut outline =
+            Manifest { statistics, ..config.outline(Data::Sites(masked.site_settings(self.samples))) };
+        sites::set_method(&mut outline, &masked.requested(), self.corrects_drift);
+        if sites::allows_masks(&outline, &masked.requested()) {
+            return Ok(Some(masked));
+        }
+        creator.output.note(
+            "note: every member sees each site's update, because masks would leave too few rounds for a model of this size on the \
+             expected links. Give faster ones with --peer-up and --peer-down, or use --secure-aggregation anyway",
+        );
+        Ok(None)
     }
 
     fn patience(&self, request: &Request) -> Result<u16, CommandError> {

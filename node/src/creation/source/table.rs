@@ -17,8 +17,6 @@ use crate::creation::tables::{self, Privacy, TableRequest, Wanted};
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::masking;
-use driftless_protocol::method::{Combine, MethodName};
 use driftless_regression::Design;
 use driftless_runtime::engine::table::{TableReader, record_delta};
 use driftless_runtime::privacy::{Budget, Unit};
@@ -253,23 +251,11 @@ pub(super) fn draft_with(
     Ok(draft)
 }
 
-/// Whether enough invited sites are expected for masks to hide an update, and no option needs the single updates.
-fn is_masked_by_default(request: &Request) -> bool {
-    let (sites, given) = (request.sites, request.overrides);
-    let are_enough =
-        sites.minimum.is_some_and(|count| (masking::FEWEST..=masking::MOST).contains(&count.into()));
-    let takes_sum = request.named.is_none_or(|name| name == MethodName::FedAvg.into())
-        && given.codec.is_none()
-        && given.combine.unwrap_or_default() == Combine::Mean
-        && request.pacing.is_none();
-    sites.are_private && !request.is_open && !sites.declines_masks && are_enough && takes_sum
-}
-
 /// The part of a request that a table's defaults depend on.
 fn table_request(request: &Request, budget: Option<Budget>) -> TableRequest {
     let mut table = TableRequest::new(request.overrides, request.sites.are_private);
     (table.min_sites, table.has_pacing) = (request.sites.minimum.unwrap_or(2), request.pacing.is_some());
-    if is_masked_by_default(request) {
+    if request.is_masked_by_default() {
         table.overrides.codec = Some(Codec::Masked);
     }
     table.privacy = budget.map(|Budget { unit, terms, is_clip_open, .. }| match unit {

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use driftless_compute::huggingface::USUAL_WINDOW;
 use driftless_compute::{DataError, LanguageShape};
-use driftless_datasets::preparation::{Dataset, Prepared, Reads, load_tokenizer, sharding};
+use driftless_datasets::preparation::{Dataset, Prepared, Reads, Summary, load_tokenizer, sharding};
 use driftless_protocol::agreed::manifest::HeldOut;
 use driftless_protocol::planner;
 use driftless_runtime::engine::memory;
@@ -52,24 +53,32 @@ pub(super) fn for_model(
         Reads { tokenizer: weights.tokenizer.as_deref(), companions: weights.files.companions.as_deref() };
     let texts = prepare(request, &model.text.columns, reads, scratch)?;
     if let (None, Some(language)) = (model.context, weights.shape.language()) {
-        let window = texts.prepared.summary.context(language.window, request.sites.are_private);
         let tuned = FineTuning { shape: language, quantization: model.quantization };
-        let window = if request.sites.are_private { for_all_sites(tuned, window, request) } else { window };
+        let window = context(tuned, &texts.prepared.summary, request);
         weights.shape = LanguageShape { window, ..language }.into();
     }
     Ok(texts)
 }
 
-/// The context length of a private session, whose other sites may have longer samples than the `least` that this one needs. It is
-/// the model's, unless that would take more than half of this machine's memory.
-fn for_all_sites(tuned: FineTuning, least: usize, request: &Request) -> usize {
+/// The default context length, for a model that is `tuned` at its usual one. It grows beyond that for long conversations, and reaches
+/// it for the other sites of a private session, as long as training takes at most half of this machine's memory.
+pub(crate) fn context(tuned: FineTuning, summary: &Summary, request: &Request) -> usize {
+    let (usual, is_private) = (tuned.shape.window, request.sites.are_private);
+    let least = summary.context(usual, is_private);
+    let wanted = summary.context_of_prompts(longest_context(tuned.shape), is_private);
     let fits = |window: &usize| {
         let needed = |draft| planner::memory(&draft, request.peers.count(), 1).total();
         let draft = tuned.with_window(*window).draft(request.overrides);
         draft.is_ok_and(|draft| memory::total().is_none_or(|total| needed(draft) <= total / 2))
     };
-    let halved = std::iter::successors(Some(tuned.shape.window), |window| Some(window / 2));
-    halved.take_while(|window| *window > least).find(fits).unwrap_or(least)
+    let first = if is_private { wanted.max(usual) } else { wanted };
+    let shorter = std::iter::successors(Some(first), |window| Some(window.next_power_of_two() / 2));
+    shorter.take_while(|window| *window > least).find(fits).unwrap_or(least)
+}
+
+/// The most that a default context grows to. A model whose usual one is shorter was imported with that, or has no more positions.
+pub(crate) fn longest_context(shape: LanguageShape) -> usize {
+    if shape.window < USUAL_WINDOW { shape.window } else { shape.family.longest_window() }
 }
 
 /// The files to store, and what is held out of them. They are prepared here unless that was done for a pretrained model.

@@ -62,7 +62,13 @@ impl Foreground {
             let sessions = sessions.map(|hosted| self.status_object(hosted));
             return request.answer(Ok(sessions.chain(openings.iter().map(Opening::object)).collect()));
         }
-        if let ([], Some(Opening { name, what, .. })) = (chosen.as_slice(), openings.first()) {
+        if let ([], Some(Opening { session, name, what, .. })) = (chosen.as_slice(), openings.first()) {
+            if question.command == Verb::Stop
+                && self.opening.as_ref().is_some_and(|own| own.session == *session)
+            {
+                self.stopping = true;
+                return request.answer(Ok(confirmations(&question, &[*session])));
+            }
             return request.answer(Err(format!(
                 "{name} is not running yet ({what}); press Ctrl-C to stop it, and repeat the same command later to resume"
             )));
@@ -148,6 +154,8 @@ impl Foreground {
             }
             (None, None) => return hosted.deferred.push(request),
         }
+        let first_voters = hosted.manifest.committee.initial_seats();
+        let is_first_voter = |peer: &_| first_voters.contains(peer);
         let answer = match (question.command, request.stream.take()) {
             (Verb::Invite, _) => self.invite(session, question.guest, question.group),
             (Verb::Attach, Some(stream)) => self.attach(session, stream).map(|()| Vec::new()),
@@ -159,6 +167,16 @@ impl Foreground {
                     }
                     Err(reason) => Err(reason),
                 }
+            }
+            (Verb::Labels, _) if let Ok(running) = self.running(session) => {
+                let (node, mut members) = (self.node.clone(), self.node.connected());
+                members
+                    .retain(|peer| running.control.roster().members.contains(peer) || is_first_voter(peer));
+                return drop(tokio::spawn(async move {
+                    let hashes = node.labels_from(session, members).await;
+                    let hashes = hashes.and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+                    request.answer(Ok(vec![json!({ "labels": hashes })]));
+                }));
             }
             (Verb::Change, _) if let Ok(running) = self.running(session) => {
                 let answer = changing::change(running.control.clone(), self.node.key(), question);

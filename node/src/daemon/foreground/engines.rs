@@ -4,7 +4,7 @@ use super::hosted::Hosted;
 use super::{Foreground, TICK};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer};
+use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer, TrainerOptions};
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 
@@ -27,7 +27,8 @@ impl Hosted {
             if !is_open {
                 return Ok(None);
             }
-            let wanted = settings?.engine;
+            let settings = settings?;
+            let wanted = settings.engine;
             let choice = pytorch::choose(&manifest, &folder, wanted, (&device, may_vote)).await?;
             if choice.is_none()
                 && wanted.unwrap_or_default() == EngineName::Auto
@@ -37,7 +38,7 @@ impl Hosted {
                     "PyTorch failed to start before, so the built-in engine trains; --engine pytorch tries it again"
                 );
             }
-            Ok(choice.map(Trainer::new))
+            Ok(choice.map(|choice| Trainer::new(choice, TrainerOptions::of(&settings))))
         }
     }
 

@@ -148,6 +148,10 @@ impl Foreground {
         let (mut progress, mut tick) = (None, tokio::time::interval(super::TICK));
         let mut gpu = preparation::subscribe();
         let outcome = loop {
+            if stops && self.stopping {
+                self.server.flush().await;
+                break Err(CommandError::Failed("stopped".into()));
+            }
             let is_preparing = !stops && gpu.borrow().is_some() && !self.stopping;
             // `driftless stop` should not wait minutes for kernels that nothing will use.
             if is_preparing

@@ -123,6 +123,7 @@ impl Foreground {
             Err(error) => return request.answer(Err(error.to_string())),
         };
         self.update_port_mappings().await;
+        self.node.dial_early_replies();
         let (node, verdict) = (self.node.clone(), self.verdict(about));
         tokio::spawn(async move {
             node.enter(bootstrap).await;

@@ -75,6 +75,8 @@ pub(crate) enum Verb {
     Open,
     /// Change a running session.
     Change,
+    /// Ask the other members for the hashes of the creator's labels.
+    Labels,
 }
 
 /// A request as it is serialized.

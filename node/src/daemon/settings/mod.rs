@@ -26,7 +26,7 @@ use crate::creation::hub::Hub;
 use crate::daemon::addresses::{addresses, listen_addresses, seed_address};
 use crate::daemon::limits::Limits;
 use crate::error::CommandError;
-use crate::pytorch::EngineName;
+use crate::pytorch::{EngineName, Precision, TrainerOptions};
 use crate::terminal::output::Output;
 use driftless_network::bandwidth::{Caps, Rate};
 use driftless_runtime::engine::device::{Compute, Device, Share, cores};
@@ -111,6 +111,24 @@ pub(crate) struct Settings {
     #[arg(help_heading = "Compute and storage", long, value_name = "BYTES", value_parser = size)]
     #[serde(deserialize_with = "field::size")]
     pub writes_per_day: Option<u64>,
+    /// The type in which PyTorch multiplies matrices [default: the device's fastest].
+    #[arg(help_heading = "PyTorch", long, value_name = "TYPE", hide_short_help = true)]
+    pub precision: Option<Precision>,
+    /// The most tokens that PyTorch takes in one pass. It takes fewer if memory is short [default: 4096, or 512 on the CPU].
+    #[arg(help_heading = "PyTorch", long, value_name = "N", hide_short_help = true, value_parser = clap::value_parser!(u32).range(1..))]
+    pub tokens_per_pass: Option<u32>,
+    /// Whether PyTorch compiles the model [default: with CUDA, if Triton works].
+    #[arg(help_heading = "PyTorch", long, value_name = "true|false", hide_short_help = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub compile: Option<bool>,
+    /// Let PyTorch run the code in the model's folder, which you give with --from or --base. No code is downloaded.
+    #[arg(
+        help_heading = "PyTorch",
+        long,
+        hide_short_help = true,
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    pub trust_remote_code: Option<bool>,
     /// Whether to ask a home router to forward this peer's ports. Two flags set it.
     #[arg(skip)]
     pub upnp: Option<bool>,
@@ -141,6 +159,10 @@ impl Settings {
             proxy: self.proxy.or(other.proxy),
             stun: self.stun.or(other.stun),
             engine: self.engine.or(other.engine),
+            precision: self.precision.or(other.precision),
+            tokens_per_pass: self.tokens_per_pass.or(other.tokens_per_pass),
+            compile: self.compile.or(other.compile),
+            trust_remote_code: self.trust_remote_code.or(other.trust_remote_code),
         }
     }
 
@@ -231,6 +253,8 @@ pub(crate) struct Config {
     pub compute: Compute,
     /// What trains a language model, if that was chosen.
     pub engine: Option<EngineName>,
+    /// The settings of PyTorch, if that trains.
+    pub pytorch: TrainerOptions,
     /// Keep every blob.
     pub keep_history: bool,
     /// Limit on disk writes per day, in bytes.
@@ -308,6 +332,7 @@ fn with_defaults(mut settings: Settings, dir: PathBuf) -> Result<Config, ConfigE
         bootstrap.push(seed_address(text)?);
     }
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
+    let pytorch = TrainerOptions::of(&settings);
     let proxy = settings.proxy.and_then(|setting| setting.proxy);
     Ok(Config {
         compute: Compute {
@@ -327,6 +352,7 @@ fn with_defaults(mut settings: Settings, dir: PathBuf) -> Result<Config, ConfigE
         node: NodeOptions { dir, listen, advertise, proxy },
         bootstrap,
         engine: settings.engine,
+        pytorch,
     })
 }
 
@@ -341,6 +367,7 @@ pub(crate) fn loopback(dir: PathBuf, compute: Compute) -> Config {
         caps: Caps::default(),
         compute,
         engine: None,
+        pytorch: TrainerOptions::default(),
         keep_history: false,
         writes_per_day: WRITES_PER_DAY,
         contribute: true,

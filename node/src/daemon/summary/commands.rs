@@ -32,11 +32,11 @@ pub(crate) fn model_commands(data: &Folder, manifest: &Manifest) -> Vec<String> 
         folder.private_data().ok().and_then(|files| files.into_iter().find(|file| file.is_file()));
     let eval = (own_table.is_some() || !manifest.data.is_private()).then(|| format!("eval {session}"));
     let export = Some(format!("export {session} --out {session}-model"));
-    // `python -m driftless finetune` stores these files, and saves its own result as NAME-model or NAME-adapter.
-    let commands = if folder.path().join("trainer/companions").is_dir() {
-        let has_adapters = folder.path().join("trainer/adapter_names.json").exists();
-        let adapters = if has_adapters { " --adapters" } else { "" };
-        vec![Some(format!("export {session}{adapters} --out {session}-export"))]
+    // Without a recipe, there is no model to merge them into.
+    let has_only_adapters =
+        manifest.recipe.is_none() && folder.path().join("trainer/adapter_names.json").exists();
+    let commands = if has_only_adapters {
+        vec![Some(format!("export {session} --adapters --out {session}-export"))]
     } else if manifest.model.is_external() {
         vec![export]
     } else if manifest.model.is_of_texts() {

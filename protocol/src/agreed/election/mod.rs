@@ -54,6 +54,17 @@ pub(crate) fn vacate(control: &mut ControlPage, key: &PeerKey) {
     }
 }
 
+/// Vacates the seat of `key`, unless it would stay vacant and count towards the quorum. The seats can fall back to the `owner`.
+pub(crate) fn resign(control: &mut ControlPage, key: &PeerKey, owner: Option<PeerKey>) {
+    let owners_seat = owner.filter(|owner| owner != key).and_then(|owner| control.seat_of(&owner));
+    let is_full = control.attendance.iter().all(|attendance| !attendance.vacant)
+        && silent_seats(control).next().is_none();
+    let has_successor = control.seats.len() > FEWEST || !candidates(control).is_empty();
+    if owners_seat.is_some_and(|seat| control.attendance[seat].missed == 0) || is_full && has_successor {
+        vacate(control, key);
+    }
+}
+
 /// Gives a voter that left and rejoined its seat back, if it is still vacant.
 pub(crate) fn seat_again(control: &mut ControlPage, key: &PeerKey) {
     if let Some(seat) = control.seats.iter().position(|seat| seat == key) {

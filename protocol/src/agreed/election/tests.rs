@@ -72,6 +72,26 @@ fn candidates_are_those_who_stand_and_were_counted_in_nine_of_ten_and_last() {
 }
 
 #[test]
+fn a_voter_resigns_only_if_the_others_can_do_without_it() {
+    // The seats, the members, the owner, and the seats after the second voter has withdrawn.
+    for (count, members, owner, expected) in [
+        (4, 5, None, &[1, 5, 3, 4][..]),
+        (5, 5, None, &[1, 3, 4, 5]),
+        (4, 4, Some(1), &[1]),
+        (4, 4, Some(2), &[1, 2, 3, 4]),
+        (4, 4, None, &[1, 2, 3, 4]),
+    ] {
+        let (mut control, owner) = (page(count, members), owner.map(key));
+        member(&mut control, 2).stands = false;
+        resign(&mut control, &key(2), owner);
+        turn_seats(&mut control, false, MAX_SEATS);
+        owner.into_iter().for_each(|owner| _ = fall_back(&mut control, owner));
+        assert_eq!(seats(&control), expected);
+        assert!(control.attendance.iter().all(|attendance| !attendance.vacant));
+    }
+}
+
+#[test]
 fn equal_candidates_are_ranked_by_key() {
     let mut control = page(1, 6);
     control.members.iter_mut().for_each(|member| member.counted = 70);

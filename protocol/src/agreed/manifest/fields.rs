@@ -214,5 +214,8 @@ manifest! {
         /// its rows are split by their values instead of their inputs.
         #[since(0, 6, 0)]
         pub strict_reading: bool,
+        /// An elected voter that withdraws its candidacy gives up its seat, if the others can do without it.
+        #[since(0, 6, 0)]
+        pub voters_resign: bool,
     }
 }

@@ -203,6 +203,10 @@ pub(super) fn stand(
     control.members[index].stands = statement.content.stands;
     // Prevents a replay of this statement.
     control.members[index].stood = statement.content.height + 1;
+    if charter.manifest.voters_resign && !statement.content.stands {
+        let owner = charter.owner(control).filter(|_| charter.features.recovery);
+        crate::agreed::election::resign(control, &statement.by, owner);
+    }
     Ok(())
 }
 

@@ -180,6 +180,10 @@ pub enum Message {
     Unreached(Vec<PeerKey>),
     /// A site has admitted this peer, which can therefore get the updates of all sites. No block records a follower.
     Follower(PeerKey),
+    /// The request of a script's node before its first step. The driver answers it.
+    GetLabels,
+    /// The answer to `GetLabels`: the hashes of the class lists and vocabularies of the creator's script, if the sender has them.
+    Labels(Option<Vec<u8>>),
 }
 
 /// What a message says about a site's data. The site logs it before the message is sent.
@@ -262,6 +266,8 @@ pub struct SnapshotOffer {
 impl Message {
     /// The most members in `Unreached`.
     pub const MAX_UNREACHED: usize = 16;
+    /// The most bytes in `Labels`.
+    const MAX_LABELS: usize = 1024;
 
     /// The canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -299,6 +305,8 @@ impl Message {
             | Message::Credit(_) => None,
             // An audit reads the creator's schema from the manifest itself.
             Message::Manifest(_) => None,
+            // Like the hashes of a script's frozen tensors, these describe the creator's model.
+            Message::GetLabels | Message::Labels(_) => None,
             // These do not depend on a site's data. Spot checks are made only on a shared dataset.
             Message::Vote(_)
             | Message::Join(_)
@@ -397,6 +405,7 @@ impl Message {
             Message::Downloaders(all) if all.len() > DownloadState::MAX_LISTED => out("joiners"),
             Message::Downloaders(all) if !all.iter().all(|(_, state)| state.is_bounded()) => out("download"),
             Message::Unreached(members) if members.len() > Self::MAX_UNREACHED => out("members"),
+            Message::Labels(Some(hashes)) if hashes.len() > Self::MAX_LABELS => out("labels"),
             Message::Peers(peers) if peers.len() > limits::PEERS => out("peers"),
             Message::Peers(peers) if peers.iter().any(|peer| peer.addresses.len() > limits::ADDRESSES) => {
                 out("addresses")

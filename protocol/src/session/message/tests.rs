@@ -64,6 +64,8 @@ fn tags_from_40_on_take_two_bytes() {
         (Message::GetUnreached, vec![40, 5]),
         (Message::Follower(PeerKey([3; 32])), [&[40, 7][..], &[3; 32]].concat()),
         (Message::Unreached(Vec::new()), vec![40, 6, 0]),
+        (Message::GetLabels, vec![40, 8]),
+        (Message::Labels(Some(vec![7])), vec![40, 9, 1, 1, 7]),
     ] {
         assert_eq!(message.to_bytes(), bytes);
         assert_eq!(Message::from_bytes(&bytes), Ok(message));

@@ -57,8 +57,11 @@ impl Driver {
     fn obstacle_to_a_seat(&mut self) -> Option<String> {
         let (me, control) = (self.parts.control.key(), self.session.state().control.clone());
         let is_elected = matches!(self.parts.charter.manifest.committee, Committee::Elected { .. });
-        if !is_elected || control.seat_of(&me).is_some() {
+        if !is_elected {
             return None;
+        }
+        if control.seat_of(&me).is_some() {
+            return self.obstacle_to_voting(&control, me);
         }
         let has_role = control.may_vote.contains(&me) || self.parts.charter.initial_seats().contains(&me);
         if self.parts.charter.is_closed() && control.has_part(&me) && !has_role {
@@ -82,6 +85,18 @@ impl Driver {
         let more =
             if unreached.len() > 1 { format!(" and {} others", unreached.len() - 1) } else { String::new() };
         Some(format!("it has no direct connection with {}{more}. {remedy}", unreached.first()?.short()))
+    }
+
+    /// A voter that is offline loses its seat through its silence, and one that is online gives it up.
+    fn obstacle_to_voting(&mut self, control: &ControlPage, me: PeerKey) -> Option<String> {
+        let is_online = self.parts.control.connected().iter().any(|peer| control.seat_of(peer).is_some());
+        if !self.parts.charter.manifest.voters_resign || !is_online {
+            return None;
+        }
+        let unreached = without_direct_path(control, me, true, &self.parts.plane.routes());
+        self.reach_out_again(&unreached);
+        are_most_voters(&unreached, control)
+            .then(|| "it has lost its direct connections with most of the other voters".into())
     }
 
     /// Whether the peers that are not connected could dial this one too: it has an open port, or the session uses no public IPv4 address.
@@ -117,6 +132,11 @@ fn without_direct_path(
     voters.chain(others).filter(|key| *key != me && routes.get(key) != Some(&Route::Direct)).collect()
 }
 
+/// Both ends of a path notice its loss, so only a voter that has lost most of its paths is taken to be the cause.
+fn are_most_voters(unreached: &[PeerKey], control: &ControlPage) -> bool {
+    2 * unreached.len() >= control.seats.len() && control.seats.len() > 2
+}
+
 fn is_active(member: &Member) -> bool {
     member.counted == 0 || member.recent.trailing_zeros() < RECENT_SLOTS
 }
@@ -142,5 +162,13 @@ mod tests {
         assert_eq!(lacks(true, Route::Direct), []);
         assert_eq!(lacks(true, Route::Relayed), [voter]);
         assert_eq!(lacks(false, Route::Direct), [other]);
+    }
+
+    #[test]
+    fn one_lost_path_costs_neither_of_its_ends_the_seat() {
+        let keys = [1, 2, 3, 4].map(|n| PeerKey([n; 32]));
+        let control =
+            ControlPage::genesis(1, keys.into(), LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 });
+        assert_eq!([1, 2, 3].map(|lost| are_most_voters(&keys[..lost], &control)), [false, true, true]);
     }
 }

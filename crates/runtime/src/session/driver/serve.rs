@@ -37,6 +37,14 @@ impl Driver {
             reply.send(self.unreached().to_bytes());
             return;
         }
+        if question == Message::GetLabels {
+            // The script has written this file, or has checked its own labels against it.
+            let path = self.parts.folder.path().join("trainer/labels.json");
+            tokio::task::spawn_blocking(move || {
+                reply.send(Message::Labels(std::fs::read(path).ok()).to_bytes())
+            });
+            return;
+        }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());
         if question == Message::GetPeers {
             let needs_neighbours = self.parts.members.has_swarm() || self.downloaders.is_sharing(&from);

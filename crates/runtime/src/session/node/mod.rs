@@ -3,6 +3,7 @@
 pub mod clock;
 mod created;
 mod discovery;
+mod early;
 mod error;
 mod folder;
 mod handle;
@@ -63,6 +64,7 @@ pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub use discovery::replies::Reply;
 pub use discovery::stun::{Nat, StunServer};
 pub use discovery::tried::{private_addresses_note, target_of};
+pub use early::{EarlyAnswer, EarlyInvitation, early_answer, folder_for_early, resolve_early};
 pub use error::NodeError;
 pub use folder::create_folder;
 pub use folder::{SessionFiles, genesis_state};
@@ -174,7 +176,7 @@ impl Node {
                 Some(proxy) => Sockets::behind(proxy, listen, config).await?,
                 None => Sockets::open(listen, &lasting.port, &folder, &config).await?,
             };
-            let router = Router::start(control.clone(), events);
+            let router = Router::start(control.clone(), events, folder.clone());
             let (forwarding, nat) = Default::default();
             let inner = Inner {
                 advertise,
@@ -264,6 +266,17 @@ impl Node {
             Message::Unreached(members) => Some(members),
             _ => None,
         }
+    }
+
+    /// The hashes of the labels of a session's creator, from the first of these peers that has them.
+    pub async fn labels_from(&self, session: Hash, peers: Vec<PeerKey>) -> Option<Vec<u8>> {
+        for peer in peers {
+            let reply = self.inner.control.request(session, peer, Message::GetLabels.to_bytes()).await;
+            if let Ok(Message::Labels(Some(hashes))) = Message::from_bytes(&reply.unwrap_or_default()) {
+                return Some(hashes);
+            }
+        }
+        None
     }
 
     /// Closes the connections to these peers, which dial again. Only that tells them that a session here has stopped.

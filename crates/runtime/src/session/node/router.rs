@@ -13,6 +13,7 @@ use super::discovery::listen::is_public;
 use super::discovery::neighbourhood::Neighbourhood;
 use super::discovery::tried::Tried;
 use crate::session::driver::{NET, NetEvent, Seen};
+use crate::store::Folder;
 use driftless_network::control::{Control, ControlEvent, Verdict, heard, ip_of, is_relayed, relay_of};
 
 /// Attaches sessions to the control plane; cheap to clone.
@@ -35,12 +36,12 @@ pub(super) struct Router {
 
 impl Router {
     /// Takes over the control plane's events.
-    pub(super) fn start(control: Control, events: mpsc::Receiver<ControlEvent>) -> Router {
+    pub(super) fn start(control: Control, events: mpsc::Receiver<ControlEvent>, home: Folder) -> Router {
         let (sender, connected) = watch::channel(BTreeMap::new());
         let (routes, tried, listening, observed, dialled) = Default::default();
         let relays = watch::Sender::default();
         let router = Router { routes, connected, tried, listening, observed, dialled, relays };
-        tokio::spawn(router.clone().run(control, events, sender));
+        tokio::spawn(router.clone().run(control, events, sender, home));
         router
     }
 
@@ -125,6 +126,7 @@ impl Router {
         control: Control,
         mut events: mpsc::Receiver<ControlEvent>,
         connected: watch::Sender<BTreeMap<PeerKey, Seen>>,
+        home: Folder,
     ) {
         let mut remotes: BTreeMap<PeerKey, Multiaddr> = BTreeMap::new();
         while let Some(event) = events.recv().await {
@@ -146,6 +148,9 @@ impl Router {
                     if !self.offer(session, event) {
                         control.report(id, Verdict::Ignore);
                     }
+                }
+                ControlEvent::Request { session, bytes, reply, .. } if Hash::of(&bytes) == session => {
+                    super::early::serve(&home, &bytes, reply);
                 }
                 ControlEvent::Request { session, from, bytes, reply } => {
                     self.offer(session, NetEvent::Request { from, bytes, reply });

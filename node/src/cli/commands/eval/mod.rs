@@ -243,8 +243,8 @@ pub(crate) fn load_built_in(
 ) -> Result<Offline, CommandError> {
     let offline = load(dir, argument, output)?;
     if offline.charter.manifest.model.is_external() {
-        let reason = "only its training script can run this session's model; `driftless export` writes its parameters. \
-             After `python -m driftless finetune`, load the saved folder with transformers";
+        let reason = "only its training script can run this session's model; `driftless export` writes its parameters, \
+             or a folder for transformers if PyTorch has fine-tuned it";
         return Err(CommandError::Failed(reason.into()));
     }
     Ok(offline)

@@ -1,6 +1,7 @@
-//! Exports a session of `python -m driftless finetune`, which stores everything but the weights in the session's folder.
+//! Exports a model that only PyTorch can train. Its trainer stores everything but the weights in the session's folder.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,8 +14,9 @@ use serde_json::{Map, Value, json};
 
 use super::{Options, external, stage};
 use crate::creation::original;
+use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{Inputs, Package};
+use crate::pytorch::{Inputs, Package, TrainerOptions, model_flags};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::tensor_table;
@@ -31,11 +33,9 @@ pub(super) fn companions(offline: &Offline) -> PathBuf {
 
 pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     let has_adapters = offline.folder.path().join(NAMES).exists();
-    let merges = has_adapters && options.adapters.is_none() && !options.unmerged;
-    let inputs = Inputs::read(&offline.folder).filter(|_| merges);
+    let inputs = Inputs::read(&offline.folder).filter(|_| options.adapters.is_none() && !options.unmerged);
     if (options.dtype.is_some() && inputs.is_none()) || (options.adapters.is_some() && !has_adapters) {
-        let reason =
-            "this session has --adapters only with --lora, and --dtype only when its adapters are merged";
+        let reason = "this session has --adapters only with --lora, and --dtype only for a whole model";
         return Err(CommandError::Usage(reason.into()));
     }
     let (out, folder) = (&options.out, stage(offline, options)?);
@@ -45,10 +45,8 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
             merge(offline, &inputs.model, options, folder.staging(), output)?;
             return finish(offline, folder, out, "a model that transformers can load", output);
         }
-        if !folder.staging().join("config.json").exists() {
-            let other = if has_adapters { ", and `export --adapters` one that PEFT loads" } else { "" };
-            output
-                .note(&format!("note: the `finetune` command saves a folder that transformers loads{other}"));
+        if has_adapters && !options.unmerged {
+            output.note("note: `export --adapters` writes a folder that PEFT loads");
         }
         return external::run(offline, options, folder, output);
     };
@@ -58,7 +56,7 @@ pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Resul
     finish(offline, folder, out, "an adapter that PEFT can load", output)
 }
 
-/// Lets the Python package merge the adapters into the `model` that this peer has trained them on.
+/// Lets the Python package put the session's tensors into the `model` that this peer has trained them on.
 fn merge(
     offline: &Offline,
     model: &Path,
@@ -66,24 +64,20 @@ fn merge(
     into: &Path,
     output: Output,
 ) -> Result<(), CommandError> {
-    let adapter = tempfile::tempdir_in(into).map_err(files::failed(into))?;
-    write_adapters(offline, "", adapter.path())?;
-    let mut arguments = vec![
-        "merge".into(),
-        "--from".into(),
-        model.into(),
-        "--adapter".into(),
-        adapter.path().into(),
-        "--out".into(),
-        into.into(),
-    ];
+    let trained = tempfile::tempdir_in(into).map_err(files::failed(into))?;
+    match offline.folder.path().join(NAMES).exists() {
+        true => write_adapters(offline, "", trained.path())?,
+        false => write_tensors(offline, None, &trained.path().join("trained.safetensors"))?,
+    }
+    let mut arguments: Vec<OsString> = vec!["merge".into(), "--from".into(), model.into()];
+    arguments.extend(["--trained".into(), trained.path().into(), "--out".into(), into.into()]);
+    arguments.extend(offline.charter.manifest.recipe.iter().flat_map(model_flags));
+    arguments.extend(TrainerOptions::of(&saved::settings(&offline.folder)?).flags());
     let dtype = options.dtype.and_then(|dtype| clap::ValueEnum::to_possible_value(&dtype));
     arguments.extend(dtype.map(|dtype| format!("--dtype={}", dtype.get_name()).into()));
     let merging = async { Package::find().await?.ask::<()>(&arguments, |line| output.note(line)).await };
     let merged = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(merging));
-    merged.map_err(|reason| {
-        CommandError::Failed(format!("cannot merge the adapters, which --adapters exports alone: {reason}"))
-    })
+    merged.map_err(|reason| CommandError::Failed(format!("PyTorch cannot write the whole model: {reason}")))
 }
 
 fn finish(
@@ -123,13 +117,21 @@ fn write_adapters(offline: &Offline, base: &str, into: &Path) -> Result<(), Comm
     }
     let path = into.join("adapter_config.json");
     fs::write(&path, format!("{:#}\n", Value::Object(config))).map_err(files::failed(&path))?;
+    write_tensors(offline, Some(read(offline, NAMES)?), &into.join("adapter_model.safetensors"))
+}
 
+/// Writes the session's tensors under their own names, or those that `names` lists under its keys.
+fn write_tensors(
+    offline: &Offline,
+    names: Option<BTreeMap<String, String>>,
+    path: &Path,
+) -> Result<(), CommandError> {
     let mut parameters = offline.parameters()?;
     parameters.drain(offline.charter.manifest.added_values());
     let table = tensor_table::read(&offline.companions().unwrap_or_default(), parameters.len() as u64);
     let table = table.map_err(CommandError::Failed)?;
     let failed = |error: safetensors::SafeTensorError| {
-        CommandError::Failed(format!("cannot write the adapter: {error}"))
+        CommandError::Failed(format!("cannot write the trained tensors: {error}"))
     };
     let (mut views, mut end) = (BTreeMap::new(), 0);
     for tensor in table.all() {
@@ -141,11 +143,11 @@ fn write_adapters(offline: &Offline, base: &str, into: &Path) -> Result<(), Comm
             TensorView::new(Dtype::F32, tensor.shape.clone(), bytes).map_err(failed)?,
         );
     }
-    let names: BTreeMap<String, String> = read(offline, NAMES)?;
+    let names = names.unwrap_or_else(|| views.keys().map(|name| (name.clone(), name.clone())).collect());
     let renamed: Option<Vec<_>> =
         names.into_iter().map(|(name, ours)| Some((name, views.get(&ours)?.clone()))).collect();
     let renamed = renamed.ok_or_else(|| damaged(NAMES))?;
-    safetensors::serialize_to_file(renamed, None, &into.join("adapter_model.safetensors")).map_err(failed)
+    safetensors::serialize_to_file(renamed, None, path).map_err(failed)
 }
 
 fn read<T: DeserializeOwned>(offline: &Offline, name: &str) -> Result<T, CommandError> {
@@ -154,7 +156,5 @@ fn read<T: DeserializeOwned>(offline: &Offline, name: &str) -> Result<T, Command
 }
 
 fn damaged(name: &str) -> CommandError {
-    CommandError::Failed(format!(
-        "the session's {name} is damaged; run its `finetune` command again to replace it"
-    ))
+    CommandError::Failed(format!("the session's {name} is damaged; `driftless run` replaces it"))
 }

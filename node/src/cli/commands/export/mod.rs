@@ -166,6 +166,7 @@ fn stage(offline: &Offline, options: &Options) -> Result<ModelFolder, CommandErr
         options.adapters.as_ref().map(PathBuf::from),
         options.base.clone(),
         original::remembered(&offline.folder),
+        crate::pytorch::Inputs::read(&offline.folder).map(|inputs| inputs.model),
     ];
     let inputs =
         files::session_inputs(&offline.folder).and(models.into_iter().flatten().filter(|path| path.is_dir()));

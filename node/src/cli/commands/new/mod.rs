@@ -1,25 +1,28 @@
 //! `driftless new`: creates a session and trains in it. The module `creation` builds its manifest.
 
+mod download;
 mod estimate;
 mod introduction;
 mod options;
 mod request;
 mod table;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_datasets::TableError;
 use driftless_protocol::agreed::manifest::Manifest;
 
+use super::early::Announced;
 use super::identity;
 use crate::creation::config::TermsError;
-use crate::creation::hub::{Fetched, Files};
+use crate::creation::hub::Fetched;
 use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::scratch::Scratch;
+use crate::creation::source::Source;
 use crate::creation::source::script::Script;
-use crate::creation::source::{Source, recipe};
 use crate::creation::{disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
@@ -29,8 +32,8 @@ use crate::daemon::{reach, saved};
 use crate::error::{CommandError, no_privacy};
 use crate::pytorch;
 use crate::terminal::output::{Output, Progress};
-use crate::terminal::prompt;
 use crate::terminal::report::{Line, ParentState, Report, short};
+use crate::terminal::{files, prompt};
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::engine::table::TableSettings;
 use driftless_runtime::privacy::{Budget, Ledger};
@@ -38,6 +41,7 @@ use driftless_runtime::session::node::adopt_texts;
 use driftless_runtime::session::node::create_folder;
 use driftless_runtime::store::{Folder, SessionFolder};
 
+use download::ModelDownload;
 pub(crate) use options::Options;
 
 /// Creates a session and runs it until it ends or is stopped.
@@ -49,20 +53,12 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
     let options = &Options { data: paths, ..options.clone() };
     let mut request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
-    let all = typed.or_those_of(&dir)?;
-    let engine = (all.engine.unwrap_or_default(), &all.device.unwrap_or_default());
-    recipe::adopt(&mut request, engine, (&hub, &dir), output).await?;
-    if let Source::Pretrained(model) = &request.source {
-        model
-            .fetch(Files::Settings, &hub, Some(&request))
-            .await?
-            .check_memory(&request, !options.print_manifest)?;
-        request.source = Source::Pretrained(model.fetch(Files::All, &hub, Some(&request)).await?);
-    }
     // The creator stays a candidate, so that it can be elected again.
     typed.stand = Some(true);
     let config = typed.resolve(dir)?;
+    let model = ModelDownload::check(options, &request, &config, &hub).await?;
     if options.print_manifest {
+        model.run(&mut request, &config, &hub, output).await?;
         let folder = Folder::create(&config.node.dir)?;
         let created = create(options, &request, &folder, Scratch::create(folder.path())?.path(), output)?;
         created.outlook.details.iter().for_each(|line| output.note(line));
@@ -71,14 +67,21 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         return Ok(());
     }
     let mut host = Host::start(&typed, &config, output).await?;
-    let (folder, request) = (&host.folder().clone(), Arc::new(request));
-    let scratch = Scratch::create(folder.path())?;
+    let (folder, name) = (&host.folder().clone(), &request.name.clone());
+    check_name(folder, name)?;
+    let mut announced = None;
+    if let Some(missing) = model.missing.clone() {
+        announced = Some(Announced::print(&mut host, name, missing, output).await?);
+    }
+    host.while_creating(name, "getting the model", model.run(&mut request, &config, &hub, output)).await??;
+    let (request, scratch) = (Arc::new(request), Scratch::create(folder.path())?);
     let given = (options.clone(), Arc::clone(&request), folder.clone(), scratch.path().to_owned());
     let creating = move || create(&given.0, &given.1, &given.2, &given.3, output);
     let Created { session: created, budget, has_default_end, dataset_memory, own_rows, mut outlook, .. } =
-        host.prepare(&request.name, creating).await??;
+        host.prepare((name, scratch.path()), creating, output).await??;
     let manifest = created.manifest.manifest().clone();
-    check_name(folder, &manifest)?;
+    let names = lock_names(folder)?;
+    check_name(folder, name)?;
     outlook.details.push(estimate::check(
         &manifest,
         &request,
@@ -115,7 +118,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     }
     parent.map(|parent| successor::inherit_credit(parent, &own)).transpose()?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
-    drop((created, scratch));
+    drop((created, scratch, names));
     saved::keep(&own, &typed.remember_network(folder)?, None)?;
     options.network.keep_tensorboard(&own)?;
     reach::publish_if_open(&own, &manifest)?;
@@ -127,7 +130,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     if let (Host::Own(foreground), Some(rows)) = (&host, own_rows) {
         foreground.node().keep_rows(manifest.id(), rows);
     }
-    start(host, &own, &manifest, &request, output).await
+    start(host, &own, &manifest, &request, announced, output).await
 }
 
 /// Builds the manifest, checks it, and tells the user what it means.
@@ -172,25 +175,28 @@ async fn start(
     own: &SessionFolder,
     manifest: &Manifest,
     request: &Request,
+    announced: Option<Announced>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let session = manifest.id();
+    let (session, is_announced) = (manifest.id(), announced.is_some());
     let flags = join_flags(manifest, Ledger::open(own).map_err(no_privacy)?.map(|ledger| ledger.budget()));
     let created = |invitation: String| {
-        // People paste the printed command, and programs read the invitation alone.
-        let invitation = if output.is_json() { invitation } else { invitation + &flags };
+        let early = announced.map(|announced| announced.fulfil(own, &invitation)).transpose()?;
+        // People paste the printed command, and have no use for a second one. Programs read the invitation alone.
+        let invitation = if output.is_json() { invitation } else { early.unwrap_or(invitation) + &flags };
         let report = Report::Created { name: manifest.name.clone(), invitation, parent: parent_of(manifest) };
-        Line { session: Some(short(session)), ..Line::new(report) }
+        Ok::<_, CommandError>(Line { session: Some(short(session)), ..Line::new(report) })
     };
     let mut foreground = match host {
         Host::Own(foreground) => foreground,
         Host::Other(node) => {
             node.open(own, &Settings::default(), false, output).await?;
             let verdict = reach::ask(&node.folder, Some(short(session)), Default::default()).await?;
-            for answer in ask(&node.folder, Question::new(Verb::Invite, Some(short(session)))).await? {
-                output.line(&created(text_of(&answer, "invitation")), &Progress::hidden());
+            let answer = ask(&node.folder, Question::new(Verb::Invite, Some(short(session)))).await?.pop();
+            output.line(&created(text_of(&answer.unwrap_or_default(), "invitation"))?, &Progress::hidden());
+            if !is_announced {
+                verdict.say(output);
             }
-            verdict.say(output);
             return Ok(());
         }
     };
@@ -203,8 +209,10 @@ async fn start(
     foreground.add(own, Settings::default(), false)?;
     let status = foreground.open(session).await?;
     let verdict = foreground.first_verdict().await;
-    foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));
-    verdict.say(output);
+    foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?)?);
+    if !is_announced {
+        verdict.say(output);
+    }
     foreground.forecast(Forecast::new(manifest, request.likely_peers()));
     foreground.run(std::future::pending()).await
 }
@@ -248,19 +256,22 @@ fn check_stability(options: &Options, manifest: &Manifest, output: Output) -> Re
     }
 }
 
+/// Keeps other commands from creating a session in the data folder until the result is dropped.
+fn lock_names(folder: &Folder) -> Result<File, CommandError> {
+    let path = folder.path().join("new.lock");
+    File::create(&path).and_then(|file| file.lock().map(|()| file)).map_err(files::failed(&path))
+}
+
 /// Checks that the name is unique in the data folder, since commands select sessions by name.
-fn check_name(folder: &Folder, manifest: &Manifest) -> Result<(), CommandError> {
-    let taken = |session: &SessionFolder| {
-        session.manifest().is_ok_and(|other| other.manifest().name == manifest.name)
-    };
+fn check_name(folder: &Folder, name: &str) -> Result<(), CommandError> {
+    let taken = |session: &SessionFolder| session.manifest().is_ok_and(|other| other.manifest().name == name);
     let Some(other) = folder.sessions()?.into_iter().find(taken) else { return Ok(()) };
     let what = match saved::has_left(&other) {
         true => "this peer left it, but its folder still exists",
         false => "`driftless run` resumes it",
     };
     Err(CommandError::Failed(format!(
-        "a session called {} already exists in {} ({what}); choose another name for the new one",
-        manifest.name,
+        "a session called {name} already exists in {} ({what}); choose another name for the new one",
         folder.path().display()
     )))
 }

@@ -169,10 +169,10 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub table: TableFlags,
     /// Use secure aggregation: updates are masked so that only the sum of each round is revealed. A round has
-    /// 3 to 32 sites. It implies --method fedavg, unless FedAdam is the default [default: on for a private table with a --min-sites of 3 to 32].
+    /// 3 to 32 sites. It implies --method fedavg, unless FedAdam is the default [default: on for a private table or script with a --min-sites of 3 to 32, unless the script's model is too large for the links].
     #[arg(help_heading = "Sites", long, requires = "private", conflicts_with_all = ["codec"])]
     pub secure_aggregation: bool,
-    /// Do not mask the updates of a private table. Every member then sees each site's update.
+    /// Do not mask the updates of a private session. Every member then sees each site's update.
     #[arg(help_heading = "Sites", long, requires = "private", conflicts_with = "secure_aggregation")]
     pub no_secure_aggregation: bool,
     #[command(flatten)]
@@ -360,7 +360,7 @@ impl Options {
             ("--validation", validation.value.is_some(), Scope::Validation),
             ("--epochs", epochs.is_some(), Scope::Epochs),
             ("--seed", seed.is_some(), Scope::Seed),
-            ("--secure-aggregation", *secure_aggregation, Scope::SecureAggregation),
+            ("--secure-aggregation", *secure_aggregation, Scope::Method),
             ("--method", method.is_some(), Scope::Method),
             ("--period", period.is_some(), Scope::Settings),
             ("--codec", codec.is_some(), Scope::Settings),

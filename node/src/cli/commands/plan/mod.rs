@@ -173,7 +173,7 @@ impl Options {
     /// The session to estimate. Of a model on the Hub, this downloads only the configuration.
     async fn request(&self, hub: &Hub) -> Result<Request, CommandError> {
         let source = match self.pretrained.model(self.base_bits) {
-            Some(model) => Source::Pretrained(model.fetch(Files::Settings, hub, None).await?),
+            Some(model) => Source::Pretrained(model.fetch(Files::Settings, hub).await?),
             None => Source::Untrained(Untrained::named(&self.model, Default::default())?),
         };
         let (period, batch, members) = (self.period, self.batch, self.peers.or(Some(PEERS)));

@@ -39,7 +39,7 @@ use driftless_network::blobs::{BlobStore, Traffic};
 use driftless_network::control::RequestError;
 
 /// How long an invitation's addresses may take to answer.
-const ANSWER: Duration = Duration::from_secs(30);
+pub(super) const ANSWER: Duration = Duration::from_secs(30);
 
 /// After a refusal, how long to wait for other members, since the refusing one may be behind.
 const OTHERS: Duration = Duration::from_secs(3);
