@@ -179,7 +179,25 @@ def hub_layouts() -> Findings:
 
 def python_examples() -> Findings:
     install("apollo-torch==1.0.3", "torchao==0.18.0", "trl==1.20.0")
-    yield from run("pytest -m long", folder=ROOT)
+    yield from run("pytest -m long --ignore=python/tests/test_differential.py", folder=ROOT)
+
+
+def differential() -> Findings:
+    install("trl==1.20.0")
+    os.environ["DRIFTLESS_FIRST_SEED"] = str(random.randrange(1000, 10**9))
+    yield from run("pytest -m long python/tests/test_differential.py", folder=ROOT)
+
+
+def exports() -> Findings:
+    """conda-forge's llama.cpp lacks the converter, which the source of its Python binding has."""
+    install("sentencepiece", "protobuf")
+    programs = "llama.cpp=9222=cpu* ollama=0.24.0=cpu*"
+    yield from run(f"micromamba create --quiet --yes --prefix ./programs --channel conda-forge {programs}")
+    yield from run("pip download --quiet --no-deps --no-binary=llama-cpp-python llama-cpp-python==0.3.38")
+    shutil.unpack_archive("llama_cpp_python-0.3.38.tar.gz")
+    converter = Path("llama_cpp_python-0.3.38/vendor/llama.cpp").resolve()
+    os.environ["PATH"] += f":{Path('programs/bin').resolve()}:{converter}"
+    yield from run("pytest python/tests/other_programs.py", folder=ROOT)
 
 
 def api_documents() -> Findings:

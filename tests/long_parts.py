@@ -220,6 +220,9 @@ SITES_AND_SCRIPTS = {
         partial(run, "python3", STYLES, "baselines", figures=[r"^(\w+): loss .* apart {apart}, noise {noise}"]),
     ),
     "python": Part("The slower Python examples work.", checks.python_examples, minutes=18),
+    "scripts/differential": Part(
+        "100 new seeded scripts train with Driftless as they do alone, or are refused.", checks.differential
+    ),
     "torchft": Part("Driftless and torchft have their published traffic and losses.", engines.torchft, "root ip tc"),
 }
 
@@ -275,6 +278,11 @@ RELEASE_PARTS = {
     "sites/accuracy": Part(
         "Three tables that nothing was tuned on are at most 0.01 below a pooled linear model and the sites alone.",
         partial(checks.sites, "flchain", "Computers", "Arrests", "--seeds=1"),
+    ),
+    "exports": Part(
+        "llama.cpp and Ollama give tiny models of four families the prompts, tokens and answers of transformers.",
+        checks.exports,
+        "micromamba",
     ),
     "pytorch-speed": Part(
         "One thread has its published speed, relative to PyTorch. It downloads SmolLM2.", engines.against_pytorch

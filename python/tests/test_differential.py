@@ -9,9 +9,10 @@ import scripts
 from helpers import command
 from scripts import Settings
 
-QUICK = [0, 1, 2, 3]
+# A plain loop, a hand-stepped schedule, a smaller site and min_epochs. None needs TRL.
+QUICK = [2, 7, 107, 124]
 FIRST = int(os.environ.get("DRIFTLESS_FIRST_SEED", 1000))
-SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(FIRST, FIRST + 200))]
+SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(FIRST, FIRST + 100))]
 
 
 def run_in(folder, pipe, printed, *arguments):

@@ -91,14 +91,12 @@ def vector(length, rate):
     return model, torch.optim.SGD(model.parameters(), rate)
 
 
-@pytest.mark.parametrize(
-    ("length", "options"), [(5000, {}), pytest.param(3, {"secure_aggregation": True}, marks=pytest.mark.long)]
-)
-def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length, options):
+@pytest.mark.parametrize(("length", "is_masked"), [(5000, False), pytest.param(3, True, marks=pytest.mark.long)])
+def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length, is_masked):
     # FedAvg's rounds would end at 0.45 for these curvatures, centres and rows. The pooled loss has its minimum at 1.
     bowls = [(1, -2, 200), (1, -1, 100), (8, 2, 100)]
     sites = [vector(length, 0.05) for _ in bowls]
-    peers = open_sites(folders, sites, batch_size=64, epochs=None, stop_at=64 * 120, **options)
+    peers = open_sites(folders, sites, batch_size=64, epochs=None, stop_at=64 * 120, secure_aggregation=is_masked)
     invitation, is_back, steps = peers[0].invitation, threading.Event(), itertools.count()
 
     def run(site):
@@ -106,11 +104,11 @@ def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length,
 
         def loss_of(model):
             # The others must not finish without the site that restarts.
-            if site == 0 and not options and next(steps) == 14:
+            if site == 0 and not is_masked and next(steps) == 14:
                 is_back.wait()
             return curvature / 2 * (model[0] - centre).square().sum()
 
-        if site == 2 and not options:
+        if site == 2 and not is_masked:
             descend(peers[site], *sites[site], loss_of, rows, steps=12)
             peers[site] = driftless.join(invitation, *sites[site], dir=folders[site])
             return descend(peers[site], *sites[site], lambda model: is_back.set() or loss_of(model), rows)
@@ -120,18 +118,18 @@ def test_sites_reach_the_pooled_minimum_with_masks_or_a_restart(folders, length,
         one.result()
     # A site that returns while a round closes takes those steps into its next update.
     others = [one["steps"] for one in contributions(folders[0]) if one["steps"] != 5]
-    assert len(others) <= (0 if options else 1), others
+    assert len(others) <= (0 if is_masked else 1), others
     torch.testing.assert_close(sites[0][0][0].data, torch.ones(length), atol=0.05, rtol=0)
 
 
 @pytest.mark.parametrize(
     ("session", "last", "is_sent"),
     [
+        ({"secure_aggregation": False}, {}, True),
         ({}, {}, True),
-        ({"secure_aggregation": True}, {}, True),
         ({"drift_correction": False}, {}, False),
+        ({"secure_aggregation": False}, {"privacy_budget": 8, "privacy_unit": "site"}, False),
         ({}, {"privacy_budget": 8, "privacy_unit": "site"}, False),
-        ({"secure_aggregation": True}, {"privacy_budget": 8, "privacy_unit": "site"}, False),
     ],
 )
 def test_a_planted_gradient_leaves_its_site_only_as_the_terms_say(folders, session, last, is_sent):
@@ -143,12 +141,12 @@ def test_a_planted_gradient_leaves_its_site_only_as_the_terms_say(folders, sessi
     gradients = [run.result() for run in runs]
 
     torch.testing.assert_close(gradients[0][8, :3], is_sent * planted[:3] / 3)
-    if session and last:
+    if not session and last:
         assert gradients[0].equal(usual.expand_as(gradients[0])), "the sum would show the second site's gradient"
     stored = b"".join(path.read_bytes() for path in folders[0].rglob("*") if path.is_file())
-    assert ((-planted[:3]).numpy().tobytes() in stored) == (not session and not last)
+    assert ((-planted[:3]).numpy().tobytes() in stored) == ("secure_aggregation" in session and not last)
     # Without masks, fixed-point words would show which of the gradients are zero.
-    if "secure_aggregation" in session:
+    if not session:
         blobs = [path.read_bytes() for path in folders[0].rglob("blobs/*") if path.stat().st_size > 8 * 256]
         assert blobs and not any(bytes(8) in blob[-4 * 16 :] for blob in blobs)
     audit = command(folders[2], "audit")[-1]

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -139,3 +140,15 @@ def test_one_long_chat_does_not_change_the_number_of_steps(folders, pretrained):
     with open("chats.jsonl", "a") as chats:
         print(json.dumps({"messages": [{"role": "user", "content": "x" * 36}, CHATS[0][1]]}), file=chats)
     assert 68 <= before <= 100 and steps() == pytest.approx(before, rel=0.05)
+
+
+def test_long_chats_get_their_context_and_many_hold_out_a_thousand(folders, pretrained):
+    config = Path(shutil.copytree(pretrained, "base"), "config.json")
+    config.write_text(json.dumps(json.loads(config.read_text()) | {"max_position_embeddings": 8192}))
+    questions = [f"{n}?" for n in range(19_900)] + [f"{n:3000}" for n in range(100)]
+    chats = ({"messages": [{"role": "user", "content": one}, CHATS[0][1]]} for one in questions)
+    Path("chats.jsonl").write_text("".join(json.dumps(chat) + "\n" for chat in chats))
+    words = ["new", "t", "--from=base", "--data=chats.jsonl", "--lora", "--print-manifest"]
+    manifest = command(folders[0], *words)[-1]["manifest"]
+    assert 3020 <= int(re.search(r"^window = (\d+)", manifest, re.M)[1]) <= 4096
+    assert float(re.search(r"^share = (\S+)", manifest, re.M)[1]) == pytest.approx(1000 / 20_000)

@@ -181,7 +181,7 @@ const SAMPLES: &[&str] = &[
 /// These set up the node or the command, and no source sees them.
 fn is_about_the_node(flag: &clap::Arg) -> bool {
     let heading = flag.get_help_heading().unwrap_or_default();
-    ["Network", "Compute and storage", "Differential privacy"].contains(&heading)
+    ["Network", "Compute and storage", "PyTorch", "Differential privacy"].contains(&heading)
         || flag.is_hide_set()
         || ["name", "print_manifest", "force"].contains(&flag.get_id().as_str())
 }

@@ -5,8 +5,6 @@ use std::ffi::OsString;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::settings::Settings;
-
 /// The value of `--precision`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -19,23 +17,13 @@ pub(crate) enum Precision {
 /// Those that are not given are left to the trainer.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TrainerOptions {
-    precision: Option<Precision>,
-    tokens_per_pass: Option<u32>,
-    compiles: Option<bool>,
-    runs_code: bool,
+    pub precision: Option<Precision>,
+    pub tokens_per_pass: Option<u32>,
+    pub compiles: Option<bool>,
+    pub runs_code: bool,
 }
 
 impl TrainerOptions {
-    pub(crate) fn of(settings: &Settings) -> TrainerOptions {
-        let Settings { precision, tokens_per_pass, compile, trust_remote_code, .. } = *settings;
-        TrainerOptions {
-            precision,
-            tokens_per_pass,
-            compiles: compile,
-            runs_code: trust_remote_code == Some(true),
-        }
-    }
-
     pub(crate) fn flags(self) -> impl Iterator<Item = OsString> {
         let precision = self.precision.and_then(|precision| precision.to_possible_value());
         let flags = [

@@ -1,9 +1,10 @@
 //! Tests that a given setting pins its value, and nothing else.
 
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Data, DataFile, Optimizer};
+use driftless_protocol::agreed::manifest::{Data, DataFile, Optimizer, SiteSettings, Weight};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::model::{Adapters, ExternalShape, LanguageShape};
+use driftless_protocol::planner::{Limits, misfits};
 use driftless_protocol::{Hash, PeerKey};
 
 use super::*;
@@ -214,4 +215,22 @@ fn a_successor_of_fedcompass_may_have_a_period_below_its_parents_fewest_steps() 
         job.manifest(Overrides { method: Some(MethodName::FedCompass), ..Overrides::default() });
     let shorter = Overrides { period: Some(5), ..Overrides::default() };
     shorter.apply(Preset { model, method, training }).unwrap().method.fedcompass().unwrap().check().unwrap();
+}
+
+#[test]
+fn a_private_script_fits_its_links_at_every_size() {
+    let sizes = std::iter::successors(Some(1000_u64), |size| Some(size * 9 / 8));
+    for parameters in sizes.take_while(|size| *size < 300_000_000).chain([25_557_032, 300_000_000]) {
+        let flags = Overrides { budget_tokens: Some(500_000), ..Overrides::default() };
+        let requested = Requested::new(Start::Script, flags, ExpectedPeers::default());
+        let shape = ExternalShape { parameters, creator_group_size: 1 };
+        let preset = external::preset(shape, Overrides { method: Some(external::METHOD), ..flags }).unwrap();
+        let data = Data::Sites(SiteSettings { weight: Weight::Equal, start_with: 2 });
+        let mut draft = preset.manifest(Committee::Elected { creator: PeerKey::default() }, data);
+        sites::set_method(&mut draft, &requested, true);
+        let Settings { manifest, around, .. } = decide(draft, &requested);
+        let found =
+            misfits(&manifest, &around, Limits { memory: None, disk: None }, &plan(&manifest, &around));
+        assert!(found.is_empty(), "{parameters}: {found:?}");
+    }
 }

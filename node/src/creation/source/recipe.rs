@@ -6,6 +6,7 @@ use std::path::Path;
 
 use driftless_compute::huggingface::{self, HuggingFaceError, Quantization};
 use driftless_protocol::agreed::manifest::{Manifest, Recipe};
+use driftless_runtime::engine::device::Device;
 use serde::Deserialize;
 
 use super::Source;
@@ -17,9 +18,8 @@ use crate::creation::listing::list_file;
 use crate::creation::request::Request;
 use crate::creation::scratch::Scratch;
 use crate::creation::tuning::{EPOCHS, INSTRUCTION_EPOCHS};
-use crate::daemon::settings::Config;
 use crate::error::CommandError;
-use crate::pytorch::{self, Choice, Inputs, model_flags};
+use crate::pytorch::{self, Choice, EngineName, Inputs, TrainerOptions, model_flags};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 
@@ -62,7 +62,7 @@ pub(crate) async fn trainer_for(
     model: &Pretrained,
     settings: &Path,
     request: &Request,
-    config: &Config,
+    (engine, device): (EngineName, &Device),
 ) -> Result<Option<Choice>, CommandError> {
     let Err(error @ HuggingFaceError::Unsupported { .. }) = huggingface::read_shape(settings) else {
         return Ok(None);
@@ -75,7 +75,7 @@ pub(crate) async fn trainer_for(
     } else if request.data.is_empty() {
         Err("give --data".into())
     } else {
-        pytorch::required(config.engine.unwrap_or_default(), &config.compute.device).await
+        pytorch::required(engine, device).await
     };
     choice.map(Some).map_err(|remedy| unsupported(error, &remedy))
 }
@@ -83,11 +83,12 @@ pub(crate) async fn trainer_for(
 /// Downloads the model, and turns the request into one for the package's trainer.
 pub(crate) async fn adopt(
     request: &mut Request,
-    choice: Choice,
-    (hub, config): (&Hub, &Config),
+    (choice, device, options): (Choice, &Device, TrainerOptions),
+    hub: &Hub,
+    dir: &Path,
     output: Output,
 ) -> Result<(), CommandError> {
-    let (Source::Pretrained(model), dir) = (&request.source, &config.node.dir) else { return Ok(()) };
+    let Source::Pretrained(model) = &request.source else { return Ok(()) };
     output.note("note: the built-in engine does not support this model, so all peers train it with PyTorch");
     let mut inputs = Inputs {
         model: hub.model(&model.folder, Files::ForPytorch { most: u64::MAX }).await?,
@@ -107,7 +108,7 @@ pub(crate) async fn adopt(
         vec!["describe".into(), "--dir".into(), dir.into(), "--out".into(), folder.path().into()];
     arguments.extend(model_flags(&recipe).into_iter().chain(inputs.flags()));
     arguments.extend(request.sites.are_private.then(|| "--private".into()));
-    arguments.extend(choice.device_flag(&config.compute.device).into_iter().chain(config.pytorch.flags()));
+    arguments.extend(choice.device_flag(device).into_iter().chain(options.flags()));
     let found: Description =
         choice.package.ask(&arguments, |line| output.note(line)).await.map_err(CommandError::Failed)?;
 

@@ -4,7 +4,7 @@ use super::hosted::Hosted;
 use super::{Foreground, TICK};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer, TrainerOptions};
+use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer};
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 
@@ -38,7 +38,7 @@ impl Hosted {
                     "PyTorch failed to start before, so the built-in engine trains; --engine pytorch tries it again"
                 );
             }
-            Ok(choice.map(|choice| Trainer::new(choice, TrainerOptions::of(&settings))))
+            Ok(choice.map(|choice| Trainer::new(choice, settings.pytorch())))
         }
     }
 

@@ -166,6 +166,15 @@ impl Settings {
         }
     }
 
+    pub(crate) fn pytorch(&self) -> TrainerOptions {
+        TrainerOptions {
+            precision: self.precision,
+            tokens_per_pass: self.tokens_per_pass,
+            compiles: self.compile,
+            runs_code: self.trust_remote_code == Some(true),
+        }
+    }
+
     /// Separates the node's network settings from those of a session, in this order.
     fn split(mut self) -> (Settings, Settings) {
         let network = Settings {
@@ -332,7 +341,7 @@ fn with_defaults(mut settings: Settings, dir: PathBuf) -> Result<Config, ConfigE
         bootstrap.push(seed_address(text)?);
     }
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
-    let pytorch = TrainerOptions::of(&settings);
+    let pytorch = settings.pytorch();
     let proxy = settings.proxy.and_then(|setting| setting.proxy);
     Ok(Config {
         compute: Compute {

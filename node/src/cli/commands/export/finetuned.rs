@@ -16,7 +16,7 @@ use super::{Options, external, stage};
 use crate::creation::original;
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{Inputs, Package, TrainerOptions, model_flags};
+use crate::pytorch::{Inputs, Package, model_flags};
 use crate::terminal::files;
 use crate::terminal::output::Output;
 use driftless_runtime::engine::tensor_table;
@@ -72,7 +72,7 @@ fn merge(
     let mut arguments: Vec<OsString> = vec!["merge".into(), "--from".into(), model.into()];
     arguments.extend(["--trained".into(), trained.path().into(), "--out".into(), into.into()]);
     arguments.extend(offline.charter.manifest.recipe.iter().flat_map(model_flags));
-    arguments.extend(TrainerOptions::of(&saved::settings(&offline.folder)?).flags());
+    arguments.extend(saved::settings(&offline.folder)?.pytorch().flags());
     let dtype = options.dtype.and_then(|dtype| clap::ValueEnum::to_possible_value(&dtype));
     arguments.extend(dtype.map(|dtype| format!("--dtype={}", dtype.get_name()).into()));
     let merging = async { Package::find().await?.ask::<()>(&arguments, |line| output.note(line)).await };

@@ -26,7 +26,8 @@ impl ModelDownload {
     ) -> Result<ModelDownload, CommandError> {
         let Source::Pretrained(model) = &request.source else { return Ok(ModelDownload::default()) };
         let mut folder = hub.model(&model.folder, Files::Settings).await?;
-        let pytorch = recipe::trainer_for(model, &folder, request, config).await?;
+        let wanted = (config.engine.unwrap_or_default(), &config.compute.device);
+        let pytorch = recipe::trainer_for(model, &folder, request, wanted).await?;
         if pytorch.is_none() {
             if options.secure_aggregation {
                 let reason = "--secure-aggregation cannot be used here: with --from, it needs a model that only PyTorch trains";
@@ -50,7 +51,10 @@ impl ModelDownload {
         output: Output,
     ) -> Result<(), CommandError> {
         match (self.pytorch, &mut request.source) {
-            (Some(choice), _) => recipe::adopt(request, choice, (hub, config), output).await?,
+            (Some(choice), _) => {
+                let trainer = (choice, &config.compute.device, config.pytorch);
+                recipe::adopt(request, trainer, hub, &config.node.dir, output).await?;
+            }
             (None, Source::Pretrained(model)) => *model = model.fetch(Files::All, hub).await?,
             (None, _) => {}
         }
