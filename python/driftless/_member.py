@@ -273,8 +273,8 @@ class Member:
             self._skipped = 0 if math.isfinite(loss) else self._skipped + 1
             if self._skipped == MAX_SKIPPED_STEPS:
                 raise DriftlessError(
-                    f"the loss has not been finite for {self._skipped} steps in a row, so this peer trains nothing; "
-                    "check the inputs, or use bfloat16 instead of float16"
+                    f"training has diverged, since the loss has not been finite for {self._skipped} steps in a row; "
+                    "lower the learning rate, check the inputs, or use bfloat16 instead of float16"
                 )
 
     def _send(self, message: dict[str, Any] | torch.Tensor, payload: bytes = b"") -> None:

@@ -109,12 +109,12 @@ class _Observed(_Followed):
         self._pace, self._is_of_framework, self._base = pace, pace is not None, base
         self._span = None if span is None else Fraction(span)
         self._calls = self._seen = self._seen_at = self._lead = 0
-        self._counts_passes, self._is_told = pace is None, False
+        self._counts_passes, self._is_told, self._is_ahead = pace is None, False, False
 
     def _on_step(self, *given: Any, **named: Any) -> None:
         self._calls += 1
         self._is_told |= bool(given or named)
-        if self._is_told or self._lead == 0:
+        if self._is_told or (self._lead == 0 and not self._is_ahead):
             self._class.step(self.scheduler, *given, **named)
 
     def wanted(self, at: Position) -> int:
@@ -130,6 +130,7 @@ class _Observed(_Followed):
         elif (at.taken - self._seen_at) * self._pace <= 2:
             follows_itself = at.is_read and self._pace != 1 and not self._is_of_framework
             self._lead = 0 if follows_itself else at.lead(self._pace, self._span)
+            self._is_ahead = not follows_itself and at.taken > at.share * at.length
         return max(0, self._base + self._calls + self._lead)
 
 

@@ -32,6 +32,7 @@ def is_running(folder):
 
 
 def test_after_a_break_the_script_resumes_with_its_state(folders):
+    counted = 0
     for expected in (0, 30):
         model, optimizer = linear()
         scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 10, 0.5)
@@ -40,8 +41,11 @@ def test_after_a_break_the_script_resumes_with_its_state(folders):
             for _, (x, y, _) in zip(range(30), peer.batches(regression()), strict=False):
                 take_step(peer, model, optimizer, x, y)
                 scheduler.step()
-        assert optimizer.state[model.weight]["step"] == scheduler.last_epoch == expected + 30
-        assert optimizer.param_groups[0]["lr"] == 0.02 * 0.5 ** ((expected + 30) // 10)
+        # The schedule follows the session, which has not counted the steps of an unfinished round.
+        assert (optimizer.state[model.weight]["step"], scheduler.last_epoch) == (expected + 30, counted + 30)
+        assert optimizer.param_groups[0]["lr"] == 0.02 * 0.5 ** ((counted + 30) // 10)
+        counted = command(folders[0], "export", "--out", folders[1] / str(expected))[0]["tokens"] // 8
+        assert counted > 0
         assert not peer.is_complete and not is_running(folders[0])
 
 

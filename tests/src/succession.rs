@@ -84,8 +84,12 @@ fn another_peer_continues_from_its_folder_and_a_third_joins_it() {
     assert_eq!(on["session"], parent.charter.session.to_string());
     assert_eq!((&on["height"], &on["digest"]), (&orphaned.last["height"], &orphaned.last["digest"]));
     assert_eq!(on["tokens"], orphaned.last["tokens"]);
-    let first = new.event("block");
-    assert!(first["height"] == 1 && first["tokens"].as_u64() > on["tokens"].as_u64(), "{first}");
+    // Only the first fragment counts tokens, and another one may close before it.
+    let counts =
+        |line: &Value| line["closed"].as_array().is_some_and(|all| all.iter().any(|one| one["stream"] == 0));
+    let first = new.until("a block that counts tokens", counts);
+    assert!(first["tokens"].as_u64() > on["tokens"].as_u64(), "{first}");
+    assert_eq!(new.events("block").next().unwrap()["height"], 1);
 
     let invitation = created["invitation"].as_str().unwrap().to_owned();
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&third)].into_iter().chain(LISTEN));
