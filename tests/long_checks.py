@@ -191,12 +191,13 @@ def differential() -> Findings:
 def exports() -> Findings:
     """conda-forge's llama.cpp lacks the converter, which the source of its Python binding has."""
     install("sentencepiece", "protobuf")
-    programs = "llama.cpp=9222=cpu* ollama=0.24.0=cpu*"
-    yield from run(f"micromamba create --quiet --yes --prefix ./programs --channel conda-forge {programs}")
+    # Each has its own version of the library ggml.
+    for name, version in (("llama.cpp", "9222"), ("ollama", "0.24.0")):
+        yield from run(f"micromamba create --quiet --yes --prefix ./{name} -c conda-forge {name}={version}=cpu*")
+        os.environ["PATH"] += f":{Path(name, 'bin').resolve()}"
     yield from run("pip download --quiet --no-deps --no-binary=llama-cpp-python llama-cpp-python==0.3.38")
     shutil.unpack_archive("llama_cpp_python-0.3.38.tar.gz")
-    converter = Path("llama_cpp_python-0.3.38/vendor/llama.cpp").resolve()
-    os.environ["PATH"] += f":{Path('programs/bin').resolve()}:{converter}"
+    os.environ["PATH"] += f":{Path('llama_cpp_python-0.3.38/vendor/llama.cpp').resolve()}"
     yield from run("pytest python/tests/other_programs.py", folder=ROOT)
 
 

@@ -21,11 +21,12 @@ from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer
 
 # Each family's way to begin and end a turn.
 TURNS = {
-    "llama": ("<|start_header_id|>", "<|end_header_id|>\n\n", "<|eot_id|>"),
+    "llama": ("<|start_header_id|>", "<|end_header_id|>\n", "<|eot_id|>"),
     "qwen3": ("<|im_start|>", "\n", "<|im_end|>"),
     "mistral": ("[INST]", "[/INST]", "</s>"),
     "gemma3_text": ("<start_of_turn>", "\n", "<end_of_turn>"),
 }
+BYTE_LEVEL = ("llama", "qwen3")
 QUESTION = [{"role": "user", "content": "7?"}]
 
 
@@ -33,7 +34,7 @@ def tokenizer_of(kind, text):
     """The converter accepts only the byte-level tokenizers that it knows, and any of SentencePiece."""
     start, middle, end = TURNS[kind]
     markers = [one.strip() for one in TURNS[kind] if one.strip()]
-    if kind in ("llama", "qwen3"):
+    if kind in BYTE_LEVEL:
         tokenizer = AutoTokenizer.from_pretrained("HuggingFaceTB/SmolLM2-135M-Instruct")
     else:
         options = {"model_type": "bpe", "byte_fallback": True, "normalization_rule_name": "identity"}
@@ -46,7 +47,8 @@ def tokenizer_of(kind, text):
         tokenizer = transformers.GemmaTokenizer.from_pretrained("base", mask_token=None, **special)
     tokenizer.add_special_tokens({"extra_special_tokens": markers})
     turns = f"{{% for m in messages %}}{start}{{{{ m.role }}}}{middle}{{{{ m.content }}}}{end}{{% endfor %}}"
-    tokenizer.chat_template = f"{turns}{{% if add_generation_prompt %}}{start}assistant{middle}{{% endif %}}"
+    first = "" if kind in BYTE_LEVEL else "{{ bos_token }}"
+    tokenizer.chat_template = f"{first}{turns}{{% if add_generation_prompt %}}{start}assistant{middle}{{% endif %}}"
     return tokenizer
 
 
@@ -80,7 +82,10 @@ def test_an_export_gets_the_same_prompt_and_gives_the_same_answer(kind, folders,
     Path("base").mkdir()
     Path("chats.jsonl").write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in CHATS))
     (tokenizer := tokenizer_of(kind, text)).save_pretrained("base")
-    sizes = dict(hidden_size=64, intermediate_size=64, num_hidden_layers=2, max_position_embeddings=256, head_dim=32)
+    # Published models state these for the converter, although transformers does not write them.
+    config, told = Path("base/tokenizer_config.json"), {"add_bos_token": kind not in BYTE_LEVEL}
+    config.write_text(json.dumps(json.loads(config.read_text()) | told | {"add_prefix_space": False}))
+    sizes = dict(hidden_size=64, intermediate_size=64, num_hidden_layers=6, max_position_embeddings=256, head_dim=32)
     sizes |= dict(num_attention_heads=2, num_key_value_heads=1, vocab_size=len(tokenizer), **LARGE_WEIGHTS)
     ends = dict(bos_token_id=tokenizer.bos_token_id, eos_token_id=tokenizer.eos_token_id)
     AutoModelForCausalLM.from_config(AutoConfig.for_model(kind, **sizes, **ends)).save_pretrained("base")
@@ -88,7 +93,8 @@ def test_an_export_gets_the_same_prompt_and_gives_the_same_answer(kind, folders,
     command(folders[0], "export", "--out=model")
 
     tokenizer, model = AutoTokenizer.from_pretrained("model"), AutoModelForCausalLM.from_pretrained("model")
-    prompt = tokenizer.apply_chat_template(QUESTION, add_generation_prompt=True, tokenize=False)
+    # Both programs add the first token themselves.
+    prompt = tokenizer.apply_chat_template(QUESTION, add_generation_prompt=True, tokenize=False).removeprefix("<s>")
     tokens = tokenizer.apply_chat_template(QUESTION, add_generation_prompt=True, return_tensors="pt")["input_ids"]
     assert tokenizer.decode(model.generate(tokens, max_new_tokens=8)[0, tokens.shape[1] :]) == f"yes{TURNS[kind][2]}"
     converter = shutil.which("convert_hf_to_gguf.py")
