@@ -38,12 +38,14 @@ def test_after_a_break_the_script_resumes_with_its_state(folders):
         scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 10, 0.5)
         with create(folders[0], model, optimizer, epochs=100) as peer:
             peer.register_for_checkpointing(scheduler)
+            used = []
             for _, (x, y, _) in zip(range(30), peer.batches(regression()), strict=False):
+                used.append((scheduler.last_epoch, optimizer.param_groups[0]["lr"]))
                 take_step(peer, model, optimizer, x, y)
                 scheduler.step()
-        # The schedule follows the session, which has not counted the steps of an unfinished round.
-        assert (optimizer.state[model.weight]["step"], scheduler.last_epoch) == (expected + 30, counted + 30)
-        assert optimizer.param_groups[0]["lr"] == 0.02 * 0.5 ** ((counted + 30) // 10)
+        assert optimizer.state[model.weight]["step"] == expected + 30
+        # The restored schedule then follows the session, which has not counted the steps of an unfinished round.
+        assert [used[0], used[-1]] == [(step, 0.02 * 0.5 ** (step // 10)) for step in (expected, counted + 29)]
         counted = command(folders[0], "export", "--out", folders[1] / str(expected))[0]["tokens"] // 8
         assert counted > 0
         assert not peer.is_complete and not is_running(folders[0])
