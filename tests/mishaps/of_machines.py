@@ -61,7 +61,8 @@ async def _working_trainer(node: Node) -> int | None:
     """A node gives up on a trainer that has never trained, or that fails four times in a row."""
     trained = len(list(node.events("trained")))
     for _ in range(60):
-        if len(list(node.events("trained"))) > trained:
+        # The first of these steps may be the last of a trainer that has died.
+        if len(list(node.events("trained"))) > trained + 1:
             return node.trainer if sum("starts again" in one["text"] for one in node.events("warning")) < 3 else None
         await asyncio.sleep(0.5)
     return None

@@ -257,6 +257,11 @@ impl ScriptPort {
         Some(self.exchanges.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
     }
 
+    /// Whether a script has connected and loaded its model.
+    pub fn has_script(&self) -> bool {
+        self.script().is_some()
+    }
+
     /// The script, if one is ready.
     pub(super) fn script(&self) -> Option<Arc<Script>> {
         lock(&self.script).clone().filter(|script| script.ready.get().is_some())

@@ -20,6 +20,7 @@ pub(crate) use inputs::{Inputs, model_flags};
 pub(crate) use options::{Precision, TrainerOptions};
 pub(crate) use package::Package;
 pub(crate) use trainer::{Failure, Trainer};
+pub(crate) use watchdog::Awaited;
 
 /// This file in a session's folder says that PyTorch has failed to start.
 const FAILED: &str = "pytorch-failed";

@@ -11,7 +11,7 @@ use driftless_runtime::store::SessionFolder;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
 
-use super::watchdog::{Reading, Watchdog};
+use super::watchdog::{Awaited, Reading, Watchdog};
 use super::{Choice, FAILED, Inputs, TrainerOptions, model_flags};
 use crate::terminal::output::Output;
 
@@ -89,11 +89,11 @@ impl Trainer {
         };
     }
 
-    /// Ends the process if it hangs. It is called once in each `interval`, with the `exchange` in which the node waits for it.
-    pub(crate) fn watch(&mut self, exchange: Option<u64>, is_closing: bool, interval: Duration) {
+    /// Ends the process if it hangs. It is called once in each `interval`, with what the node is waiting for.
+    pub(crate) fn watch(&mut self, awaited: Option<Awaited>, is_closing: bool, interval: Duration) {
         let Some(Ok(child)) = &mut self.child else { return };
-        let cpu_time = exchange.and(child.id()).and_then(driftless_platform::machine::cpu_time_of);
-        let reading = Reading { exchange, cpu_time, has_trained: self.has_trained, is_closing };
+        let cpu_time = awaited.and(child.id()).and_then(driftless_platform::machine::cpu_time_of);
+        let reading = Reading { awaited, cpu_time, has_trained: self.has_trained, is_closing };
         if let Some(waited) = self.watchdog.observe(reading, interval) {
             self.hung = Some(waited);
             // It may have ended by itself.

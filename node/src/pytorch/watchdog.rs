@@ -4,18 +4,26 @@ use std::time::Duration;
 
 /// A trainer that has taken steps hangs if it neither answers nor uses the CPU for this long, ...
 const IDLE: Duration = Duration::from_secs(20);
-/// ... or gives no answer for this long, as when it waits for a stuck GPU. Its first steps may be idle for as long.
+/// ... or gives no answer for this long, as when it waits for a stuck GPU. Its start and its first steps may be idle for as long.
 const BUSY: Duration = Duration::from_secs(600);
 /// Neither limit is less than this many times its slowest answer.
 const MARGIN: u32 = 10;
 /// A session that is closing waits no longer.
 const CLOSING: Duration = Duration::from_secs(45);
 
+/// What the node waits for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Awaited {
+    /// The trainer has yet to load its model and connect.
+    Start,
+    /// The trainer's part of the exchange with this number.
+    Answer(u64),
+}
+
 /// What the node sees of its trainer.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
-    /// Identifies the exchange in which the node waits for it, if there is one.
-    pub exchange: Option<u64>,
+    pub awaited: Option<Awaited>,
     pub cpu_time: Option<Duration>,
     pub has_trained: bool,
     pub is_closing: bool,
@@ -24,7 +32,7 @@ pub(crate) struct Reading {
 /// It adds up the intervals between readings, so the time in which the node itself was stopped does not count.
 #[derive(Default)]
 pub(super) struct Watchdog {
-    latest: (Option<u64>, Option<Duration>),
+    latest: (Option<Awaited>, Option<Duration>),
     waited: Duration,
     idle: Duration,
     slowest: Duration,
@@ -33,11 +41,13 @@ pub(super) struct Watchdog {
 impl Watchdog {
     /// Takes a reading, one `interval` after the last. If the trainer hangs, it returns for how long it has not answered.
     pub(super) fn observe(&mut self, reading: Reading, interval: Duration) -> Option<Duration> {
-        let Reading { exchange, cpu_time, has_trained, is_closing } = reading;
-        let (last_exchange, last_cpu_time) = std::mem::replace(&mut self.latest, (exchange, cpu_time));
-        if exchange.is_none() || exchange != last_exchange {
-            self.slowest = self.slowest.max(std::mem::take(&mut self.waited));
-            self.idle = Duration::ZERO;
+        let Reading { awaited, cpu_time, has_trained, is_closing } = reading;
+        let (last_awaited, last_cpu_time) = std::mem::replace(&mut self.latest, (awaited, cpu_time));
+        if awaited.is_none() || awaited != last_awaited {
+            if last_awaited != Some(Awaited::Start) {
+                self.slowest = self.slowest.max(self.waited);
+            }
+            (self.waited, self.idle) = (Duration::ZERO, Duration::ZERO);
             return None;
         }
         self.waited += interval;
@@ -47,7 +57,7 @@ impl Watchdog {
             Duration::ZERO
         };
         let usual = self.slowest * MARGIN;
-        let hangs = match has_trained {
+        let hangs = match has_trained && awaited != Some(Awaited::Start) {
             true => self.idle >= IDLE.max(usual) || self.waited >= BUSY.max(usual),
             false => self.idle >= BUSY,
         };
@@ -63,9 +73,9 @@ mod tests {
     fn seconds_until_hung(earlier: u64, is_busy: bool, has_trained: bool, is_closing: bool) -> Option<u64> {
         let mut watchdog = Watchdog::default();
         (0..7200).find_map(|second| {
-            let exchange = Some(if second <= earlier { 1 } else { 3 });
+            let awaited = Some(Awaited::Answer(if second <= earlier { 1 } else { 3 }));
             let cpu_time = Some(Duration::from_secs(if is_busy { second } else { second.min(earlier) }));
-            let reading = Reading { exchange, cpu_time, has_trained, is_closing };
+            let reading = Reading { awaited, cpu_time, has_trained, is_closing };
             watchdog.observe(reading, Duration::from_secs(1)).map(|waited| waited.as_secs())
         })
     }
@@ -79,5 +89,20 @@ mod tests {
         assert_eq!(seconds_until_hung(0, false, false, false), Some(600));
         assert_eq!(seconds_until_hung(0, true, false, false), None);
         assert_eq!(seconds_until_hung(0, true, false, true), Some(45));
+    }
+
+    #[test]
+    fn a_start_that_hangs_is_noticed_and_a_long_one_excuses_no_answer() {
+        // It uses the CPU for 900 seconds, and then freezes.
+        for (frozen_in, expected) in [(Awaited::Start, 1500), (Awaited::Answer(1), 921)] {
+            let mut watchdog = Watchdog::default();
+            let hung_at = (0..7200).find(|&second| {
+                let awaited = Some(if second <= 900 { Awaited::Start } else { frozen_in });
+                let cpu_time = Some(Duration::from_secs(second.min(900)));
+                let reading = Reading { awaited, cpu_time, has_trained: true, is_closing: false };
+                watchdog.observe(reading, Duration::from_secs(1)).is_some()
+            });
+            assert_eq!(hung_at, Some(expected));
+        }
     }
 }

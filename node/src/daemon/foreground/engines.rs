@@ -4,7 +4,7 @@ use super::hosted::Hosted;
 use super::{Foreground, TICK};
 use crate::daemon::saved;
 use crate::error::CommandError;
-use crate::pytorch::{self, EngineName, Failure, Inputs, Trainer};
+use crate::pytorch::{self, Awaited, EngineName, Failure, Inputs, Trainer};
 use crate::terminal::output::Output;
 use crate::terminal::report::{Line, Report};
 
@@ -53,7 +53,10 @@ impl Hosted {
     fn watch_trainer(&mut self) -> Option<Failure> {
         let (is_finished, running) = (self.is_finished(), self.running.as_ref()?);
         let (trainer, is_closing) = (self.trainer.as_mut()?, running.is_closing || self.is_ending);
-        trainer.watch(running.control.script().and_then(|port| port.open_exchange()), is_closing, TICK);
+        let awaited = running.control.script().and_then(|port| {
+            if port.has_script() { port.open_exchange().map(Awaited::Answer) } else { Some(Awaited::Start) }
+        });
+        trainer.watch(awaited, is_closing, TICK);
         if is_closing || is_finished { None } else { trainer.failure(&self.folder) }
     }
 }
