@@ -64,6 +64,7 @@ def torchft() -> Findings:
     yield from run("python3", folder / "run.py", "driftless {}", 'driftless {"period": 50}', tuned, figures=figures)
 
 
-def bf16() -> Findings:
-    (losses,) = re.findall(r"is (\S+) in f32, and (\S+) in bf16", unit_tests("bf16_ends_at", {}))
-    yield from within("difference of the losses", float(losses[1]) - float(losses[0]), -0.01, 0.01)
+def mixed_precision() -> Findings:
+    losses = {name: float(loss) for loss, name in re.findall(r"(\S+) in (\w+\d)", unit_tests("precision_ends_at", {}))}
+    for name in ("bf16", "int16"):
+        yield from within(f"difference of the losses in {name}", losses[name] - losses["f32"], -0.01, 0.01)

@@ -237,7 +237,9 @@ PROGRAM = {
     "gpu": Part(
         "Vulkan's validation layer finds no error in the GPU tests.", engines.gpu, VALIDATION_LAYER, build_unit_tests
     ),
-    "bf16": Part("With bfloat16, 300 steps end within 0.01 of the loss in f32.", engines.bf16, build=build_unit_tests),
+    "mixed-precision": Part(
+        "In 16 bits, 300 steps end within 0.01 of the loss in f32.", engines.mixed_precision, build=build_unit_tests
+    ),
     "shards": Part("A joiner needs little time and disk space for 1 GB of text.", checks.shards),
     "hub-layouts": Part(
         "`datasets` and Driftless read the same files of 18 repositories on a stand-in for the Hub.", checks.hub_layouts

@@ -1,11 +1,11 @@
 //! Measures training speed, relative to the time that the matrix products alone would take.
 //!
 //! Absolute times mean little on a busy machine. Training steps therefore alternate with bare matrix products of the
-//! same shapes, and the result is the median ratio of these pairs.
+//! same shapes and precision, and the result is the median ratio of these pairs.
 
 use crate::cpu::Buffer;
-use crate::cpu::CpuEngine;
-use crate::cpu::matmul::{Matrix, Write, multiply};
+use crate::cpu::matmul::{Matrix, Write, mixed, multiply};
+use crate::cpu::{CpuEngine, block_rows};
 use crate::engine::{Batch, EngineError, EngineOptions};
 use crate::huggingface::MappedModel;
 use crate::model::{Family, Shape};
@@ -83,6 +83,7 @@ pub fn run(
     if let Some(base) = base {
         engine.map_base(base.into());
     }
+    let kernel = engine.mixed_precision();
     let mut random = rng::stream([2; 32], 0);
     let mut losses = Vec::new();
     let mut step = || {
@@ -93,7 +94,7 @@ pub fn run(
         losses.push(report.loss);
         Ok::<_, EngineError>(clock.elapsed())
     };
-    let mut products: Vec<Products> = (0..threads).map(|_| Products::new(&work, batch)).collect();
+    let mut products: Vec<Products> = (0..threads).map(|_| Products::new(&work, batch, kernel)).collect();
     let flops = products.iter().map(|products| products.flops).sum::<f64>();
 
     for _ in 0..WARM_UP {
@@ -153,13 +154,14 @@ struct Products {
     b: Buffer,
     c: Buffer,
     flops: f64,
+    kernel: Option<mixed::Kernel>,
 }
 
 impl Products {
-    fn new(work: &Work, batch: usize) -> Products {
+    fn new(work: &Work, batch: usize, kernel: Option<mixed::Kernel>) -> Products {
         let rows = batch * work.context;
         // Split the head of a large vocabulary into blocks, as the engine does.
-        let head_rows = rows.min((1 << 22) / work.vocabulary).max(1);
+        let head_rows = rows.min(block_rows(work.vocabulary));
         let mut shapes: Vec<_> =
             work.block.iter().map(|[inner, out]| ([rows, *inner, *out], work.layers)).collect();
         shapes.push(([head_rows, work.width, work.vocabulary], rows.div_ceil(head_rows)));
@@ -171,14 +173,14 @@ impl Products {
         };
         let flops = shapes.iter().map(|([m, k, n], count)| 2.0 * (m * k * n * count * PASSES) as f64).sum();
         let (a, b, c) = (largest(|[m, k, _]| m * k), largest(|[_, k, n]| k * n), largest(|[m, _, n]| m * n));
-        Products { shapes, a, b, c, flops }
+        Products { shapes, a, b, c, flops, kernel }
     }
 
     fn run(&mut self) {
         for ([m, k, n], count) in &self.shapes {
             for _ in 0..PASSES * count {
                 let (a, b) = (Matrix::new(&self.a, *m, *k, *k), Matrix::new(&self.b, *k, *n, *n));
-                multiply(&mut self.c, *n, Write::Replace, 1.0, a, b);
+                mixed::with(self.kernel, || multiply(&mut self.c, *n, Write::Replace, 1.0, a, b));
             }
         }
     }

@@ -180,7 +180,7 @@ pub(crate) struct Activations {
     pub running: Buffer,
     /// (E or 3 H D, R): a transposed operand of a weight's gradient, or attention's results by head.
     pub transposed: Buffer,
-    /// (R, r): the activation between a LoRA adapter's two matrices.
+    /// (3, R, r): the activation between the two matrices of each of a product's LoRA adapters, or its gradient.
     pub low: Buffer,
     /// Attention's scratch space.
     scratch: Scratch,
@@ -225,7 +225,7 @@ impl Activations {
             narrow: Buffer::zeros(rows * c.max(heads.width())),
             running: Buffer::zeros(rows * c),
             transposed: Buffer::zeros(rows * expanded.max(3 * heads.width())),
-            low: Buffer::zeros(rows * sizes.rank),
+            low: Buffer::zeros(3 * rows * sizes.rank),
             scratch: Scratch::new(heads, sizes.context),
             heads,
             head: Head::new(sizes.vocabulary, rows),

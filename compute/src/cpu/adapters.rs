@@ -68,7 +68,8 @@ impl<'a> Adapted<'a> {
         }
     }
 
-    /// Adds the gradient of x to `into`, given that of the product.
+    /// Adds the gradient of x to `into`, given that of the product. It leaves the gradient of each adapter's inner values (R, r)
+    /// in `low`.
     pub(crate) fn back(
         &self,
         adapters: &[Adapter],
@@ -77,14 +78,14 @@ impl<'a> Adapted<'a> {
         stride: usize,
         low: &mut [f32],
     ) {
-        for adapter in adapters {
+        for (adapter, low) in adapters.iter().zip(low.chunks_mut(gradient.rows * self.rank)) {
             multiply(low, self.rank, Write::Replace, self.scale, gradient.of(adapter), self.b(adapter));
             let low = Matrix::new(low, gradient.rows, self.rank, self.rank);
             multiply(into, stride, Write::Add, 1.0, low, self.a(adapter));
         }
     }
 
-    /// Computes the gradients of the adapters' matrices.
+    /// Computes the gradients of the adapters' matrices, from the `low` that [`Adapted::back`] has left.
     pub(crate) fn gradients(
         &self,
         adapters: &[Adapter],
@@ -93,9 +94,8 @@ impl<'a> Adapted<'a> {
         into: &mut Gradients<'_, '_>,
         low: &mut [f32],
     ) {
-        for adapter in adapters {
+        for (adapter, low) in adapters.iter().zip(low.chunks_mut(gradient.rows * self.rank)) {
             let of_outputs = gradient.of(adapter);
-            multiply(low, self.rank, Write::Replace, self.scale, of_outputs, self.b(adapter));
             let of_low = Matrix::new(low, x.rows(), self.rank, self.rank).transposed();
             multiply(&mut into.of(&adapter.a), adapter.inputs, Write::Replace, 1.0, of_low, x);
             multiply(low, self.rank, Write::Replace, self.scale, x, self.a(adapter).transposed());

@@ -5,10 +5,9 @@ use super::adapters::Outputs;
 use super::forward::{Model, norm_ranges, recompute};
 use super::gelu::bias_gelu_backward;
 use super::gradients::Gradients;
-use super::matmul::{Matrix, Write, multiply};
+use super::matmul::{Matrix, Write, multiply, multiply_transposed};
 use super::norm::{NormGradients, norm_backward};
 use super::reduce::add_column_sums;
-use super::transpose::transpose_dense;
 use crate::model::BlockAdapters;
 use std::ops::Range;
 
@@ -54,21 +53,6 @@ fn stage_backward(
     );
 }
 
-/// `gradient` (in, out) = the transpose of `input` (R, in) times `output_gradient` (R, out). With the two exchanged it is
-/// that of a matrix (out, in).
-pub(super) fn weight_gradient(
-    input: &[f32],
-    output_gradient: Matrix<'_>,
-    out: usize,
-    transposed: &mut [f32],
-    gradient: &mut [f32],
-) {
-    let r = output_gradient.rows();
-    let columns = input.len() / r;
-    transpose_dense(input, r, columns, transposed);
-    multiply(gradient, out, Write::Replace, 1.0, Matrix::new(transposed, columns, r, r), output_gradient);
-}
-
 /// From `running`, the gradient of the branch's output, to `narrow`, that of its norm's output.
 fn feed_forward_branch(
     model: Model<'_>,
@@ -101,12 +85,24 @@ fn feed_forward_branch(
             let (active, normed) = (Matrix::new(active, r, 4 * c, 4 * c), Matrix::new(normed, r, c, c));
             let (running, wide) = (Outputs::new(&a.running, r, c), Outputs::new(wide, r, 4 * c));
             adapted.gradients(contract, active, running, gradients, &mut a.low);
-            adapted.gradients(expand, normed, wide, gradients, &mut a.low);
             adapted.back(expand, wide, &mut a.narrow, c, &mut a.low);
+            adapted.gradients(expand, normed, wide, gradients, &mut a.low);
         }
         None => {
-            weight_gradient(active, running, c, &mut a.transposed, &mut gradients.of(&block.contract));
-            weight_gradient(normed, product, 4 * c, &mut a.transposed, &mut gradients.of(&block.expand));
+            multiply_transposed(
+                &mut gradients.of(&block.contract),
+                Write::Replace,
+                active,
+                running,
+                &mut a.transposed,
+            );
+            multiply_transposed(
+                &mut gradients.of(&block.expand),
+                Write::Replace,
+                normed,
+                product,
+                &mut a.transposed,
+            );
         }
     }
 }
@@ -127,8 +123,8 @@ fn attention_branch(
     match model.adapted {
         Some(adapted) => {
             let (projection, running) = (&adapted.blocks[layer].projection, Outputs::new(&a.running, r, c));
-            adapted.gradients(projection, attended, running, gradients, &mut a.low);
             adapted.back(projection, running, &mut a.narrow, c, &mut a.low);
+            adapted.gradients(projection, attended, running, gradients, &mut a.low);
         }
         None => {
             let into = &mut gradients.of(&block.projection);
@@ -148,9 +144,15 @@ fn attention_branch(
     match model.adapted {
         Some(adapted) => {
             let (qkv, wide) = (&adapted.blocks[layer].qkv, Outputs::new(wide, r, 3 * c));
-            adapted.gradients(qkv, Matrix::new(normed, r, c, c), wide, gradients, &mut a.low);
             adapted.back(qkv, wide, &mut a.narrow, c, &mut a.low);
+            adapted.gradients(qkv, Matrix::new(normed, r, c, c), wide, gradients, &mut a.low);
         }
-        None => weight_gradient(normed, product, 3 * c, &mut a.transposed, &mut gradients.of(&block.qkv)),
+        None => multiply_transposed(
+            &mut gradients.of(&block.qkv),
+            Write::Replace,
+            normed,
+            product,
+            &mut a.transposed,
+        ),
     }
 }

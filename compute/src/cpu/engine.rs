@@ -20,7 +20,7 @@ mod text;
 pub(crate) mod tuning_tests;
 mod update;
 
-use crate::cpu::matmul::bf16::Bf16;
+use crate::cpu::matmul::mixed::Kernel;
 use crate::cpu::values::Base;
 use crate::cpu::{self, Buffer};
 use crate::ending;
@@ -87,7 +87,7 @@ pub struct CpuEngine {
     pool: Pool,
     /// The kernel of the large products of a step. Losses alone are computed in f32, so that peers can compare them
     /// and zeroth-order methods can subtract them.
-    bf16: Option<Bf16>,
+    mixed: Option<Kernel>,
 }
 
 impl std::fmt::Debug for CpuEngine {
@@ -130,7 +130,7 @@ impl CpuEngine {
         let samples = options.batch.div_ceil(parts);
         let splits = width >= LARGE_WIDTH || samples * window * width * width >= SHARED_FROM;
         let pool = Pool::new(&options, len, splits)?;
-        let bf16 = if splits && width >= MIXED_WIDTH { Bf16::for_training()? } else { None };
+        let mixed = if splits && width >= MIXED_WIDTH { Kernel::for_training()? } else { None };
         let blocks = options.optimizer.muon().map_or_else(Vec::new, |_| muon::blocks(&shape));
         let worker = || Worker {
             passes: Passes::new(&trained, samples),
@@ -157,7 +157,7 @@ impl CpuEngine {
             shards: (0..parts).map(|_| Shard { embedded: Buffer::zeros(embedded), nats: 0.0 }).collect(),
             workers,
             pool,
-            bf16,
+            mixed,
         })
     }
 
@@ -167,9 +167,14 @@ impl CpuEngine {
         self.trained.shape()
     }
 
+    /// The kernel of a step's large products, unless they are computed in f32.
+    pub(crate) fn mixed_precision(&self) -> Option<Kernel> {
+        self.mixed
+    }
+
     /// Turns mixed precision off.
     pub(crate) fn in_f32(self) -> CpuEngine {
-        CpuEngine { bf16: None, ..self }
+        CpuEngine { mixed: None, ..self }
     }
 
     pub(crate) fn trained(&self) -> &TrainedShape {

@@ -2,15 +2,14 @@
 
 use super::Buffer;
 use super::cross_entropy::{loss_and_gradient, loss_only};
-use super::matmul::{Matrix, Write, multiply};
+use super::matmul::{Matrix, Write, multiply, multiply_transposed};
 use super::products::Products;
 use super::tasks;
 use super::token_rows::TokenRows;
-use super::transpose::transpose_dense;
 
 /// The rows per block, chosen so that the logits stay in cache for a small vocabulary and bounded in size for a large
 /// one.
-fn block_rows(vocabulary: usize) -> usize {
+pub(crate) fn block_rows(vocabulary: usize) -> usize {
     ((1 << 18) / vocabulary).max(256)
 }
 
@@ -89,8 +88,7 @@ impl Head {
             let normed = Matrix::new(normed, n, c, c);
             let write = if index == 0 { Write::Replace } else { Write::Add };
             let Some(added) = weights.added else {
-                transpose_dense(logits, n, v, &mut self.transposed_logits);
-                multiply(trained, c, write, 1.0, Matrix::new(&self.transposed_logits, v, n, n), normed);
+                multiply_transposed(trained, write, logits, normed, &mut self.transposed_logits);
                 continue;
             };
             for (tokens, offset, added) in added.ranges() {

@@ -94,7 +94,8 @@ pub(crate) fn power(base: f64, mut exponent: u64) -> f64 {
 /// The sum of sixteen lanes as a fixed tree.
 #[inline(always)]
 pub(crate) fn sum_lanes(lanes: [f32; LANES]) -> f32 {
-    let mut lanes = lanes;
+    // A compiler that sees through this fills the lanes two at a time, as the tree's last level would suggest.
+    let mut lanes = std::hint::black_box(lanes);
     let mut width = LANES / 2;
     while width > 0 {
         for i in 0..width {

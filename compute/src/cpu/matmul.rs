@@ -1,9 +1,9 @@
 //! Matrix products: a bounds-checked wrapper around the `gemm-f32` crate.
 
-pub(crate) mod bf16;
+pub(crate) mod mixed;
 mod tiles;
 
-use super::transpose::transpose;
+use super::transpose::{transpose, transpose_dense};
 use super::{Buffer, tasks};
 use crate::ending;
 use crate::huggingface::MappedModel;
@@ -149,11 +149,31 @@ pub(crate) fn multiply(
     a: Matrix<'_>,
     b: Matrix<'_>,
 ) {
-    if tasks::are_split() || matches!(b.data, Data::Mapped(..)) {
+    let is_mixed = mixed::kernel_for([a.rows, a.columns, b.columns]).is_some();
+    if is_mixed || tasks::are_split() || matches!(b.data, Data::Mapped(..)) {
         tiles::multiply(Target::new(into, stride, a, b), write, scale, a, b);
     } else {
         multiply_here(into, stride, write, scale, a, b);
     }
+}
+
+/// `into` (M, N) = or += the transpose of `a` (R, M) times `b` (R, N), as for a matrix's gradient. `spare` is as long as `a`.
+pub(crate) fn multiply_transposed(
+    into: &mut [f32],
+    write: Write,
+    a: &[f32],
+    b: Matrix<'_>,
+    spare: &mut [f32],
+) {
+    let (depth, rows) = (b.rows, a.len() / b.rows);
+    // Mixed precision copies its operands anyway.
+    let a = if mixed::kernel_for([rows, depth, b.columns]).is_some() {
+        Matrix::new(a, depth, rows, rows).transposed()
+    } else {
+        transpose_dense(a, depth, rows, spare);
+        Matrix::new(spare, rows, depth, depth)
+    };
+    multiply(into, b.columns, write, 1.0, a, b);
 }
 
 /// `into` (N, N) = scale x a b, for a product that is known to be symmetric. It computes little more than the lower triangle.
@@ -347,11 +367,11 @@ mod tests {
     fn symmetric_products_are_complete() {
         for (side, kernel) in [1, 32, 33, 130, 333, 1100]
             .into_iter()
-            .flat_map(|side| [None, Some(bf16::Bf16::EMULATED)].map(|kernel| (side, kernel)))
+            .flat_map(|side| [None, Some(mixed::Kernel::EMULATED)].map(|kernel| (side, kernel)))
         {
             let x: Vec<f32> = (0..side * 64).map(|at| (at * at % 13) as f32 - 6.0).collect();
             let (view, mut into) = (Matrix::new(&x, side, 64, 64), vec![f32::NAN; side * side]);
-            bf16::with(kernel, || multiply_symmetric(&mut into, 2.0, view, view.transposed()));
+            mixed::with(kernel, || multiply_symmetric(&mut into, 2.0, view, view.transposed()));
             for (at, found) in into.iter().enumerate() {
                 let sum: f32 = (0..64).map(|k| x[at / side * 64 + k] * x[at % side * 64 + k]).sum();
                 assert_eq!(*found, 2.0 * sum, "side {side}, value {at}");

@@ -50,6 +50,7 @@ pub use engine::{CpuEngine, SHARDS};
 pub(crate) use engine::{benchmarks, tuning_tests};
 pub(crate) use forward::{Model, forward};
 pub(crate) use gradients::{Gradients, Sum};
+pub(crate) use head::block_rows;
 pub(crate) use logistic::{Logistic, add_penalty_gradient, penalty};
 pub(crate) use mlp::Mlp;
 pub(crate) use rotary::Rotary;

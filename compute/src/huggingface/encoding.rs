@@ -24,6 +24,15 @@ pub(crate) const LEVELS: [f32; 16] = [
     0.722_956_84,
     1.0,
 ];
+/// The two levels that each byte stands for.
+static LEVEL_PAIRS: [[f32; 2]; 256] = {
+    let (mut pairs, mut code) = ([[0.0; 2]; 256], 0);
+    while code < 256 {
+        pairs[code] = [LEVELS[code >> 4], LEVELS[code & 15]];
+        code += 1;
+    }
+    pairs
+};
 
 /// A lossy format for the matrices of a frozen model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +139,7 @@ impl Quantization {
             match self {
                 Quantization::Int8 => widen_int8(&codes[start..], scale / 127.0, own),
                 Quantization::Nf4 => {
-                    let levels = LEVELS.map(|level| level * scale);
-                    let pair = |code: u8| [code >> 4, code & 15].map(|code| levels[usize::from(code)]);
+                    let pair = |code: u8| LEVEL_PAIRS[usize::from(code)].map(|level| level * scale);
                     let (odd, rest) = own.split_at_mut(start % 2);
                     odd.fill(pair(codes[start / 2])[1]);
                     let ((pairs, last), codes) = (rest.as_chunks_mut(), &codes[start.div_ceil(2)..]);

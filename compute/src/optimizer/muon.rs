@@ -12,7 +12,7 @@
 //! An oblong matrix takes several iterations at once (Gram Newton-Schulz). With the polynomial P of A, an iteration turns X into P X, and so
 //! A into P A P. Only the product of the polynomials is applied to X. All these small matrices commute, so their products are symmetric.
 
-use crate::cpu::matmul::{Matrix, Write, bf16, multiply, multiply_symmetric};
+use crate::cpu::matmul::{Matrix, Write, mixed, multiply, multiply_symmetric};
 use crate::cpu::reduce::sum_of_squares;
 use crate::cpu::transpose::transpose_dense;
 use crate::cpu::{Buffer, tasks};
@@ -192,7 +192,7 @@ fn orthogonalise(scratch: &mut Scratch, rows: usize, columns: usize) {
     }
     let scale = (1.0 / norm) as f32;
     x[..n * m].iter_mut().for_each(|value| *value *= scale);
-    for count in iterations(n, m, bf16::kernel_for([n; 3]).is_some()) {
+    for count in iterations(n, m, mixed::kernel_for([n; 3]).is_some()) {
         let (a, b, view) = (&mut a[..n * n], &mut b[..n * n], Matrix::new(x, n, m, m));
         multiply_symmetric(a, 1.0, view, view.transposed());
         polynomial(a, b, n);
@@ -315,12 +315,14 @@ mod tests {
 
     /// Each singular value follows the scalar iteration, also where the matrix is nearly singular.
     #[test]
-    fn iterations_that_are_taken_at_once_or_in_bf16_have_the_values_of_the_formula() {
-        for (kernel, tolerance) in [(None, 1e-3), (Some(bf16::Bf16::EMULATED), 0.1)] {
+    fn iterations_that_are_taken_at_once_or_in_16_bits_have_the_values_of_the_formula() {
+        for (kernel, tolerance) in
+            [(None, 1e-3), (Some(mixed::Kernel::EMULATED), 0.1), (mixed::Kernel::int16(), 0.1)]
+        {
             for (rows, columns, condition) in [(70, 70, 1e2), (70, 140, 1e2), (280, 70, 1e4), (70, 280, 1e30)]
             {
                 let (x, u, v) = with_condition(rows, columns, condition);
-                let (o, norm) = (bf16::with(kernel, || ns5(&x, rows, columns)), sum_of_squares(&x).sqrt());
+                let (o, norm) = (mixed::with(kernel, || ns5(&x, rows, columns)), sum_of_squares(&x).sqrt());
                 for (u, v) in u.iter().zip(&v) {
                     let next = |s: f64, _| 3.4445 * s - 4.7750 * s.powi(3) + 2.0315 * s.powi(5);
                     let (found, expected) = (between(&o, u, v), (0..5).fold(between(&x, u, v) / norm, next));

@@ -4,9 +4,8 @@ use super::forward::recompute;
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows};
 use crate::cpu::adapters::Outputs;
-use crate::cpu::backward::weight_gradient;
 use crate::cpu::gradients::Gradients;
-use crate::cpu::matmul::{Matrix, Write, multiply};
+use crate::cpu::matmul::{Matrix, Write, multiply, multiply_transposed};
 use crate::cpu::rms_norm::rms_norm_backward;
 use crate::cpu::swiglu::swiglu_backward;
 use crate::model::BlockAdapters;
@@ -85,13 +84,25 @@ fn feed_forward_branch(
             let BlockAdapters { expand, contract, .. } = &adapted.blocks[layer];
             let (running, wide) = (Outputs::new(&a.running, r, c), Outputs::new(wide, r, 2 * hidden));
             adapted.gradients(contract, active, running, gradients, &mut a.low);
-            adapted.gradients(expand, normed, wide, gradients, &mut a.low);
             adapted.back(expand, wide, &mut a.narrow, c, &mut a.low);
+            adapted.gradients(expand, normed, wide, gradients, &mut a.low);
         }
         None => {
             let running = &a.running[..r * c];
-            weight_gradient(running, active, hidden, &mut a.transposed, &mut gradients.of(&block.contract));
-            weight_gradient(wide, normed, c, &mut a.transposed, &mut gradients.of(&block.expand));
+            multiply_transposed(
+                &mut gradients.of(&block.contract),
+                Write::Replace,
+                running,
+                active,
+                &mut a.transposed,
+            );
+            multiply_transposed(
+                &mut gradients.of(&block.expand),
+                Write::Replace,
+                wide,
+                normed,
+                &mut a.transposed,
+            );
         }
     }
 }
@@ -112,12 +123,18 @@ fn attention_branch(
     match model.adapted {
         Some(adapted) => {
             let (projection, running) = (&adapted.blocks[layer].projection, Outputs::new(&a.running, r, c));
-            adapted.gradients(projection, attended, running, gradients, &mut a.low);
             adapted.back(projection, running, &mut a.narrow, all, &mut a.low);
+            adapted.gradients(projection, attended, running, gradients, &mut a.low);
         }
         None => {
             let running = &a.running[..r * c];
-            weight_gradient(running, attended, all, &mut a.transposed, &mut gradients.of(&block.projection));
+            multiply_transposed(
+                &mut gradients.of(&block.projection),
+                Write::Replace,
+                running,
+                attended,
+                &mut a.transposed,
+            );
         }
     }
 
@@ -130,9 +147,15 @@ fn attention_branch(
     match model.adapted {
         Some(adapted) => {
             let (qkv, wide) = (&adapted.blocks[layer].qkv, Outputs::new(wide, r, row));
-            adapted.gradients(qkv, normed, wide, gradients, &mut a.low);
             adapted.back(qkv, wide, &mut a.narrow, c, &mut a.low);
+            adapted.gradients(qkv, normed, wide, gradients, &mut a.low);
         }
-        None => weight_gradient(wide, normed, c, &mut a.transposed, &mut gradients.of(&block.qkv)),
+        None => multiply_transposed(
+            &mut gradients.of(&block.qkv),
+            Write::Replace,
+            wide,
+            normed,
+            &mut a.transposed,
+        ),
     }
 }

@@ -1,6 +1,6 @@
-//! Compares the loss of mixed precision with that of f32. `./test long bf16` checks the difference that it prints.
+//! Compares the loss of mixed precision with that of f32. `./test long mixed-precision` checks the difference that it prints.
 
-use super::{Bf16, CpuEngine, EngineOptions, MIXED_WIDTH};
+use super::{CpuEngine, EngineOptions, Kernel, MIXED_WIDTH};
 use crate::{AdamW, Corpus, Engine, GptShape, Muon, Optimizer, TINY_SHAKESPEARE, Trainer, rng};
 
 pub(crate) fn with_muon(threads: usize, batch: usize) -> EngineOptions {
@@ -24,12 +24,12 @@ pub(crate) fn loss_after_300_steps(mut engine: Engine, shape: GptShape, batch: u
 
 #[test]
 #[ignore = "trains for a minute"]
-fn bf16_ends_at_the_loss_of_f32() {
+fn mixed_precision_ends_at_the_loss_of_f32() {
     let shape = GptShape { layers: 1, heads: 4, width: MIXED_WIDTH, context: 64, vocabulary: 256 };
-    let [exact, mixed] = ["f32", "bf16"].map(|precision| {
+    let [exact, bf16, int16] = [None, Kernel::named("bf16").unwrap(), Kernel::int16()].map(|mixed| {
         let engine = CpuEngine::new(shape, with_muon(1, 4)).unwrap();
-        loss_after_300_steps(CpuEngine { bf16: Bf16::named(precision).unwrap(), ..engine }.into(), shape, 4)
+        loss_after_300_steps(CpuEngine { mixed, ..engine }.into(), shape, 4)
     });
-    println!("the loss after 300 steps is {exact:.4} in f32, and {mixed:.4} in bf16");
-    assert_ne!(exact, mixed);
+    println!("the loss after 300 steps is {exact:.4} in f32, {bf16:.4} in bf16, and {int16:.4} in int16");
+    assert_ne!(exact, bf16);
 }

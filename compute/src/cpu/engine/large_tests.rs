@@ -5,7 +5,7 @@ use super::passes::Passes;
 use super::pool::Pool;
 use super::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
 use super::{Batch, CpuEngine, LARGE_WIDTH};
-use crate::cpu::matmul::bf16::Bf16;
+use crate::cpu::matmul::mixed::Kernel;
 use crate::cpu::tasks::Mode;
 use crate::cpu::{Activations, Keep, Sizes};
 use crate::engine::EngineOptions;
@@ -84,13 +84,13 @@ fn threads_share_muon_and_change_no_bit() {
 #[test]
 fn more_threads_than_shards_share_a_narrow_model_and_change_no_bit() {
     let optimizer = Optimizer::Muon { muon: Muon::new(1.0), adamw: AdamW::default() };
-    for (width, bf16) in [(128, None), (192, Some(Bf16::EMULATED))] {
+    for (width, kernel) in [(128, None), (192, Some(Kernel::EMULATED)), (192, Kernel::int16())] {
         let shape = GptShape { layers: 1, heads: 4, width, context: 70, vocabulary: 67 };
         let tokens: Vec<u32> = (0..7 * 71).map(|at| at * at % 67).collect();
         let [one, others @ ..] = [1, 2, 3, 5, 16].map(|threads| {
             let mut engine = CpuEngine::new(shape, EngineOptions { threads, batch: 7, optimizer }).unwrap();
             assert!(engine.pool.install(crate::cpu::tasks::are_split));
-            engine.bf16 = bf16;
+            engine.mixed = kernel;
             engine.write(0..shape.parameter_count(), &crate::rng::initialise(shape, 1));
             let steps = [(); 2].map(|()| engine.step(Batch::Tokens(&tokens), 0.01).unwrap().loss);
             (steps, engine.loss(Batch::Tokens(&tokens)).unwrap(), engine.parameters().to_vec())
@@ -100,19 +100,21 @@ fn more_threads_than_shards_share_a_narrow_model_and_change_no_bit() {
 }
 
 #[test]
-fn bf16_changes_a_gradient_slightly_and_no_validation_loss() {
+fn mixed_precision_changes_a_gradient_slightly_and_no_validation_loss() {
     let norm = |values: &mut dyn Iterator<Item = f32>| values.map(|value| value * value).sum::<f32>().sqrt();
     let tokens = packed();
     for trained in trained(large()) {
         let [mut plain, mut one, mut three] = [1, 1, 3].map(|threads| wide_engine(&trained, threads));
-        [one.bf16, three.bf16] = [Some(Bf16::EMULATED); 2];
-        let [(_, exact), (_, rounded)] =
-            [&mut plain, &mut one].map(|engine| loss_and_gradient(engine, &tokens));
-        assert!(loss_and_gradient(&mut three, &tokens).1 == rounded);
-        // Each operand is off by up to 2^-8 of its value, and a gradient passes through about ten products.
-        let error =
-            norm(&mut exact.iter().zip(&rounded).map(|(a, b)| a - b)) / norm(&mut exact.iter().copied());
-        assert!((1e-4..1e-2).contains(&error), "{error}");
+        let (_, exact) = loss_and_gradient(&mut plain, &tokens);
+        // An operand is off by up to 2^-8 or about 2^-11 of its value, and a gradient passes through about ten products.
+        for (kernel, errors) in [(Kernel::int16(), 1e-5..2e-3), (Some(Kernel::EMULATED), 1e-4..1e-2)] {
+            [one.mixed, three.mixed] = [kernel; 2];
+            let (_, rounded) = loss_and_gradient(&mut one, &tokens);
+            assert!(loss_and_gradient(&mut three, &tokens).1 == rounded);
+            let error =
+                norm(&mut exact.iter().zip(&rounded).map(|(a, b)| a - b)) / norm(&mut exact.iter().copied());
+            assert!(errors.contains(&error) || kernel.is_none(), "{error}");
+        }
         assert_eq!(one.loss(Batch::Tokens(&tokens)).unwrap(), plain.loss(Batch::Tokens(&tokens)).unwrap());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::passes::Passes;
 use super::{Batch, CHUNK, CpuEngine, EngineError, passes};
-use crate::cpu::matmul::bf16;
+use crate::cpu::matmul::mixed;
 use crate::cpu::{self, Buffer, Gradients, Score, Sum};
 use crate::ending;
 use crate::model::Shape;
@@ -50,7 +50,7 @@ impl CpuEngine {
     /// Forward and backward of every part of the batch, in turn by the workers: returns the sum of nats.
     fn run_shards(&mut self, batch: Batch<'_>, samples: usize, predictions: usize) -> f64 {
         let scale = 1.0 / predictions as f32;
-        let kernel = self.bf16;
+        let kernel = self.mixed;
         let CpuEngine { trained, tensors, parameters, base, gradients, shards, workers, pool, .. } = self;
         let values = base.with(parameters);
         let parts = shards.len().min(samples);
@@ -60,7 +60,8 @@ impl CpuEngine {
         pool.run_jobs(workers, shards[..parts].iter_mut().enumerate(), |worker, (part, shard)| {
             let (Worker { passes, scratch_space, .. }, Shard { embedded, nats }) = (worker, shard);
             let mut gradients = Gradients { sum: &sum, part, scratch_space, is_frozen };
-            *nats = bf16::with(kernel, || passes.gradient(values, of(part), scale, &mut gradients, embedded));
+            *nats =
+                mixed::with(kernel, || passes.gradient(values, of(part), scale, &mut gradients, embedded));
         });
         if passes::embedded(trained) > 0 {
             let embedded =

@@ -54,7 +54,7 @@ pub(crate) fn engine(trained: &TrainedShape, threads: usize) -> CpuEngine {
     let mut engine = CpuEngine::new(trained.clone(), options).unwrap();
     engine.write(0..trained.parameter_count(), &random(1, trained.parameter_count()));
     engine.set_base(base(trained).into());
-    engine.bf16 = None;
+    engine.mixed = None;
     engine
 }
 

@@ -1,7 +1,7 @@
 //! Applies the optimizer's update to the parameters.
 
 use super::{CHUNK, CpuEngine, EngineError};
-use crate::cpu::matmul::bf16;
+use crate::cpu::matmul::mixed;
 use crate::optimizer::muon::{self, MuonStep, MuonValues};
 use crate::optimizer::{AdamW, Coefficients, Moments, Optimizer, Sgd, SgdStep, descend};
 
@@ -63,7 +63,7 @@ impl CpuEngine {
 
     /// Applies Muon, with one job per tensor.
     fn update_blocks(&mut self, step: MuonStep) {
-        let CpuEngine { gradients, parameters, first, blocks, workers, pool, bf16: kernel, .. } = self;
+        let CpuEngine { gradients, parameters, first, blocks, workers, pool, mixed: kernel, .. } = self;
         let gradients: &[f32] = gradients;
         let (mut parameters, mut first, mut at): (&mut [f32], &mut [f32], usize) = (parameters, first, 0);
         let jobs = blocks.iter().map(|block| {
@@ -75,7 +75,7 @@ impl CpuEngine {
             (block, MuonValues { parameters: values, momentum, gradients })
         });
         pool.run_jobs(workers, jobs, |worker, (block, values)| {
-            bf16::with(*kernel, || muon::update(step, block, values, &mut worker.scratch));
+            mixed::with(*kernel, || muon::update(step, block, values, &mut worker.scratch));
         });
     }
 

@@ -1,6 +1,6 @@
 //! Computes a product in tiles, which threads can share. A mapped operand is widened to f32 one tile at a time.
 
-use super::{DIAGONAL, Data, Matrix, Target, Write, bf16};
+use super::{DIAGONAL, Data, Matrix, Target, Write, mixed};
 use crate::cpu::transpose::transpose;
 use crate::cpu::{Buffer, tasks};
 use std::cell::RefCell;
@@ -27,8 +27,8 @@ thread_local! {
 /// `into` = or += scale x a b.
 pub(super) fn multiply(mut into: Target<'_>, write: Write, scale: f32, a: Matrix<'_>, b: Matrix<'_>) {
     assert_eq!(a.columns, b.rows, "inner dimensions of a matrix product");
-    if let Some(kernel) = bf16::kernel_for([a.rows, a.columns, b.columns]) {
-        return bf16::multiply(kernel, into, write, scale, a, b);
+    if let Some(kernel) = mixed::kernel_for([a.rows, a.columns, b.columns]) {
+        return mixed::multiply(kernel, into, write, scale, a, b);
     }
     let (height, width) = tile_size(&into, b.rows);
     tasks::run(into.tiles(height, width), |(row, column, mut tile)| {

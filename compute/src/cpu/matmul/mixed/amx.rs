@@ -1,6 +1,6 @@
 //! The bfloat16 kernel for Intel's Advanced Matrix Extensions (AMX). Their eight tile registers have 16 rows of 16 sums or pairs.
 
-use super::kernel::{Bf16, COLUMNS, LANES, Left, PAIRS, Right, Sums};
+use super::kernel::{COLUMNS, Format, Kernel, LANES, LEFT_ROW, Left, Right, Sums, Units};
 use std::arch::asm;
 use std::arch::x86_64::__cpuid_count;
 
@@ -25,12 +25,12 @@ fn add_product(tiles: &mut impl Tiles, left: &Left, right: &Right, sums: &mut Su
             tiles.load::<3>(&lower[LANES..], COLUMNS);
             for pair in (0..right.len()).step_by(LANES) {
                 let (left, right) = (&left.as_flattened()[pair..], &right[pair..].as_flattened()[column..]);
-                tiles.load::<4>(left, PAIRS);
+                tiles.load::<4>(left, LEFT_ROW);
                 tiles.load::<6>(right, COLUMNS);
                 tiles.add_product::<0, 4, 6>();
                 tiles.load::<7>(&right[LANES..], COLUMNS);
                 tiles.add_product::<1, 4, 7>();
-                tiles.load::<5>(&left[LANES * PAIRS..], PAIRS);
+                tiles.load::<5>(&left[LANES * LEFT_ROW..], LEFT_ROW);
                 tiles.add_product::<2, 5, 6>();
                 tiles.add_product::<3, 5, 7>();
             }
@@ -43,7 +43,7 @@ fn add_product(tiles: &mut impl Tiles, left: &Left, right: &Right, sums: &mut Su
 }
 
 /// The kernel, if the CPU has AMX and Linux lets this process use it (<https://docs.kernel.org/arch/x86/xstate.html>).
-pub(super) fn kernel() -> Option<Bf16> {
+pub(super) fn kernel() -> Option<Kernel> {
     const AMX_BF16_AND_TILE: u32 = 1 << 22 | 1 << 24;
     const ARCH_REQ_XCOMP_PERM: libc::c_long = 0x1023;
     const XFEATURE_XTILEDATA: libc::c_long = 18;
@@ -53,12 +53,12 @@ pub(super) fn kernel() -> Option<Bf16> {
     // SAFETY: the call takes no pointer.
     let is_granted =
         || unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_REQ_XCOMP_PERM, XFEATURE_XTILEDATA) == 0 };
-    (has_amx && is_granted()).then_some(Bf16 { function: in_hardware, rows: SIDE })
+    (has_amx && is_granted()).then_some(Kernel { function: in_hardware, rows: SIDE, format: Format::Bf16 })
 }
 
 /// # Safety
 /// [`kernel`] must have returned a kernel.
-unsafe fn in_hardware(left: &Left, right: &Right, sums: &mut Sums) {
+unsafe fn in_hardware(left: &Left, right: &Right, _: &Units, sums: &mut Sums) {
     // Palette 1, then each tile's bytes per row, and its rows.
     let mut configuration = [0_u8; 64];
     configuration[0] = 1;
@@ -106,9 +106,10 @@ impl Tiles for Hardware {
 }
 
 #[cfg(test)]
-pub(super) const IN_SOFTWARE: Bf16 = Bf16 {
-    function: |left, right, sums| add_product(&mut [[[0.0; LANES]; LANES]; 8], left, right, sums),
+pub(super) const IN_SOFTWARE: Kernel = Kernel {
+    function: |left, right, _, sums| add_product(&mut [[[0.0; LANES]; LANES]; 8], left, right, sums),
     rows: SIDE,
+    format: Format::Bf16,
 };
 
 /// The instructions as Intel's manual defines them.
