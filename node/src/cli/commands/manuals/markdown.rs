@@ -1,5 +1,7 @@
 //! Renders the clap definitions as one Markdown page: the command reference, `docs/reference/commands.md`.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
@@ -20,7 +22,7 @@ pub(super) fn reference(mut program: Command) -> String {
     page += "\n## Options of every command\n";
     page +=
         &table(program.get_arguments().filter(|argument| argument.is_global_set() && is_visible(argument)));
-    page.extend(subcommands(&program).map(section));
+    page.extend(subcommands(&program).map(|command| section(&program, command)));
     page
 }
 
@@ -29,7 +31,7 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 }
 
 /// A command's section, followed by those of its subcommands.
-fn section(command: &Command) -> String {
+fn section(program: &Command, command: &Command) -> String {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let mut text = format!("\n## {name}\n\n{}\n\n", escaped(about.trim()));
@@ -40,10 +42,34 @@ fn section(command: &Command) -> String {
             text += &format!("- Usage: `{form}`\n");
         }
     }
-    text +=
-        &table(command.get_arguments().filter(|argument| !argument.is_global_set() && is_visible(argument)));
-    text.extend(subcommands(command).map(section));
+    let mut own = Vec::new();
+    let mut shared = BTreeMap::<&str, Vec<String>>::new();
+    for argument in arguments(command) {
+        match (argument.get_long(), described_by(program, argument)) {
+            (Some(long), Some(other)) if other != command.get_name() => {
+                shared.entry(other).or_default().push(format!("`--{long}`"));
+            }
+            _ => own.push(argument),
+        }
+    }
+    text += &table(own.into_iter());
+    for (other, flags) in shared {
+        text += &format!("\nAs for [`{other}`](#driftless-{other}): {}.\n", flags.join(", "));
+    }
+    text.extend(subcommands(command).map(|inner| section(program, inner)));
     text
+}
+
+/// The name of the command whose section describes an option: the largest of those that have it with the same help.
+fn described_by<'a>(program: &'a Command, argument: &Arg) -> Option<&'a str> {
+    let is_same = |other: &Arg| other.get_long() == argument.get_long() && row(other) == row(argument);
+    let sharing = subcommands(program).filter(|command| arguments(command).any(is_same));
+    sharing.max_by_key(|command| arguments(command).count()).map(Command::get_name)
+}
+
+/// A command's visible arguments, without those of every command.
+fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|argument| !argument.is_global_set() && is_visible(argument))
 }
 
 fn is_visible(argument: &Arg) -> bool {
@@ -104,13 +130,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_is_described_for_every_command_that_has_it() {
+    fn a_shared_option_is_described_once_and_named_by_the_other_commands() {
         let command = |(name, help): (&'static str, &'static str)| {
             Command::new(name).arg(Arg::new("up").long("up").help(help))
         };
         let commands = [("new", "A limit"), ("join", "A limit"), ("plan", "A forecast")].map(command);
         let page = reference(Command::new("driftless").subcommands(commands));
-        assert_eq!(["A limit", "A forecast"].map(|help| page.matches(help).count()), [2, 1], "{page}");
+        assert_eq!(["A limit", "A forecast"].map(|help| page.matches(help).count()), [1, 1], "{page}");
+        assert_eq!(page.matches("As for [`join`](#driftless-join): `--up`.").count(), 1, "{page}");
     }
 
     #[test]
