@@ -1,4 +1,4 @@
-# Tests and builds a release with the repository's scripts. A tag also publishes it (docs/development/releases.md).
+# Tests and builds a release with the repository's scripts. A tag also publishes it (release/README.md).
 name: release
 
 on:

@@ -1,4 +1,4 @@
-"""The socket between a training script and its node. docs/protocol/trainer-protocol.md describes the messages."""
+"""The socket between a training script and its node (crates/external-trainer/trainer-protocol.md)."""
 
 import contextlib
 import json

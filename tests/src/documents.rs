@@ -24,7 +24,9 @@ fn pages(folder: &Path, with_subfolders: bool) -> Vec<(PathBuf, String)> {
 }
 
 fn documents() -> Vec<(PathBuf, String)> {
-    [pages(root(), false), pages(&root().join("docs"), true)].concat()
+    let beside_the_code = ["protocol/spec", "crates/external-trainer", "tests", "release"]
+        .map(|folder| pages(&root().join(folder), false));
+    [pages(root(), false), pages(&root().join("docs"), true), beside_the_code.concat()].concat()
 }
 
 /// Whether a heading of `page` has this anchor, by GitHub's rule: lower case, hyphens for spaces, no punctuation.

@@ -1,4 +1,4 @@
-//! Lets a script in another process do the training, as the Python package does (`docs/protocol/trainer-protocol.md`). The node and
+//! Lets a script in another process do the training, as the Python package does (`../trainer-protocol.md`). The node and
 //! the simulator share this crate, which is internal to them and has no stable API.
 //!
 //! A script may die and come back while the session goes on.

@@ -6,7 +6,7 @@
 //! - [`relay`] carries the data plane between peers that cannot connect to each other.
 //! - [`bandwidth`] has the token buckets that cap upload and download rates.
 //!
-//! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `docs/protocol/wire-format.md` specifies the
+//! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `protocol/spec/wire-format.md` specifies the
 //! framing.
 //!
 //! # Example

@@ -99,12 +99,12 @@ fn the_wire_format_lists_every_message_under_its_tag() {
     let variants = variants.filter(|line| line.starts_with(char::is_uppercase));
     let names: Vec<&str> = variants.map(|line| line.split([' ', '(', ',']).next().unwrap()).collect();
     assert_eq!(names[0], "Announce");
-    let page = page("protocol/wire-format.md");
+    let page = super::read("protocol/spec/wire-format.md");
     for (tag, name) in names.iter().enumerate() {
         let tag = tag.checked_sub(40).map_or(tag.to_string(), |remainder| format!("40, {remainder}"));
         assert!(
             page.contains(&format!("\n| {tag} | `{name}")),
-            "docs/protocol/wire-format.md lacks message {tag}, {name}"
+            "protocol/spec/wire-format.md lacks message {tag}, {name}"
         );
     }
 }

@@ -1,7 +1,7 @@
 //! The binary encoding used on the wire and on disk: canonical bincode 2, with lengths checked before
 //! anything is allocated.
 //!
-//! `docs/protocol/wire-format.md` describes the layout; the golden tests beside the messages pin it.
+//! `protocol/spec/wire-format.md` describes the layout; the golden tests beside the messages pin it.
 
 pub(crate) mod extensions;
 mod tail;
