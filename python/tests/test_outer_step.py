@@ -85,7 +85,8 @@ def test_a_session_without_a_plain_mean_is_refused(tmp_path, fields, reason):
 
 
 def test_the_guide_goes_from_outer_adam_to_a_plot_against_ternloco(tmp_path):
-    page = (PYTHON.parent / "docs/research/own-outer-step.md").read_text()
+    page = (PYTHON.parent / "docs/research/own-code.md").read_text()
+    page = page.split("\n## Your own outer step\n")[1].split("\n## ")[0]
     function, scenario, command = re.findall(r"(?s)```\w*\n(.*?)```", page)
     (tmp_path / "outer.py").write_text(function)
     (tmp_path / "study.toml").write_text(scenario)

@@ -119,7 +119,8 @@ def test_what_cannot_be_simulated_is_refused(tmp_path, fields, reason):
 
 
 def test_the_guide_goes_from_a_function_to_a_plot(tmp_path):
-    page = (PYTHON.parent / "docs/research/own-compressor.md").read_text()
+    page = (PYTHON.parent / "docs/research/own-code.md").read_text()
+    page = page.split("\n## Your own compressor\n")[1].split("\n## ")[0]
     function, scenario, command = re.findall(r"(?s)```\w*\n(.*?)```", page)
     (tmp_path / "top_k.py").write_text(function)
     (tmp_path / "study.toml").write_text(scenario)

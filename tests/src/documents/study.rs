@@ -30,7 +30,7 @@ fn patients(site: &str) -> String {
 fn the_guide_leads_from_four_tables_to_the_page() {
     let (folder, mut nodes) = (tempfile::tempdir().unwrap(), Vec::<Running>::new());
     let (guide, file) =
-        (std::fs::read_to_string(root().join("docs/sites/statistics.md")).unwrap(), |name: &str| {
+        (std::fs::read_to_string(root().join("docs/sites/tables.md")).unwrap(), |name: &str| {
             folder.path().join(name)
         });
     for (site, line) in guide.lines().filter_map(|line| line.split_once("$ driftless ")) {

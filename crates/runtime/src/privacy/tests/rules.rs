@@ -124,7 +124,7 @@ fn nothing_leaves_that_the_rules_forbid() {
 
 #[test]
 fn the_manual_has_the_list_of_what_can_leave() {
-    let manual = include_str!("../../../../../docs/reference/privacy-reference.md");
+    let manual = include_str!("../../../../../docs/sites/privacy.md");
     let table = manual
         .split_once("## What can leave a site")
         .unwrap()
