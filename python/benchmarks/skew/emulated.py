@@ -111,7 +111,7 @@ def in_four_bits(values: torch.Tensor) -> torch.Tensor:
 
 
 def driftless(cell: Cell, consortium: Consortium, seed: int) -> Outcome:
-    """The rule of `docs/research/methods.md`, without the bounds on extreme gradients and statistics."""
+    """The rule of `crates/external-trainer/src/drift.rs`, without the bounds on extreme gradients and statistics."""
     sites = Sites(cell, consortium, seed)
     sizes = torch.tensor(sites.sizes).float()
     steps = float(EPOCHS * sizes.square().sum() / sizes.sum() / BATCH)

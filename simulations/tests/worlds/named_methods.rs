@@ -78,7 +78,7 @@ fn every_name_gives_the_hyperparameters_of_its_preset() {
         let (found, mut preset) =
             (manifest(TINY, &values), Manifest::preset("gpt:tiny").unwrap().with_method(name));
         if let Method::FedCompass(method) = &mut preset.method {
-            // `docs/research/methods.md` lists these differences.
+            // `crates/presets/src/named.rs` gives the reasons for these differences.
             (method.alpha, method.staleness, method.least_steps) =
                 (1.0, Staleness::Hinge { a: 0.5, b: 4.0 }, LeastSteps::Steps(12));
         }
