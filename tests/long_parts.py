@@ -1,5 +1,6 @@
 """The parts of `./test long`. Each checks a promise, or measures figures that the manual must agree with."""
 
+import statistics
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -11,7 +12,7 @@ import macos_check
 import readme_speedup
 import stored_runs
 from engine_checks import VALIDATION_LAYER, build_unit_tests
-from findings import Findings, run
+from findings import Figure, Findings, run
 from needs import ROOT
 from stored_runs import DICTIONARY, PYTHON_MANUAL
 
@@ -59,6 +60,18 @@ def methods(rows: str) -> Part:
     about = "With seed 1, these methods have their published losses and bytes per token."
     figures = r"^(\S+) +[\d.]+ +[\d.]+ +{loss} .* {bytes} +\S+$"
     return Part(about, table(f"methods --seeds=1 --rows={rows}", figures))
+
+
+def papers() -> Findings:
+    runs = checks.sweep("studies/co2-on-slow-links.toml")
+    for method in ("co2", "diloco"):
+        seeds = [one for one in runs if one["values"]["method"] == method]
+        yield Figure(f"{method} seconds", statistics.fmean(one["seconds"] for one in seeds))
+        yield Figure(f"{method} accuracy", statistics.fmean(one["validation_accuracy"] for one in seeds))
+    accuracy = r"^(\S+) +[\d.]+ +{accuracy} "
+    yield from table("digits --periods=12 --rows=average,ef21,ef14,sparse-no-feedback", accuracy)()
+    yield from table("one-byte --rows=spsa,spsa-f32", accuracy)()
+    yield from table("federated --rows=dir-exp,dir-equal --seeds=1,2,3,4,5,6,7,8,9,10", r"^(\S+) +fedavg +{time} ")()
 
 
 def stored(options: str, text: str = DICTIONARY) -> Part:
@@ -117,6 +130,7 @@ LARGE_SESSIONS = {
 METHODS = {
     "methods/readme": methods("tern-loco-h5,synchronous-muon"),
     "slow-links": Part("Four methods reach their published losses on ADSL.", checks.slow_links),
+    "papers": Part("CO2, error feedback, SPSA and FedCompass have their published results on digits.", papers),
     "digits": Part("Accuracies are within 0.015 of an independent reference.", table("digits")),
     "ef21": Part(
         "Rounds are within 2%, and ratios of step sizes within 3% to 5%, of an independent reference.", table("ef21")
@@ -269,6 +283,7 @@ RELEASE_PARTS = {
         checks.install,
         minutes=65,
     ),
+    "methods/streaming": methods("streaming-h15,streaming-h15-muon,synchronous-adamw"),
     "limits/disk": replace(limit("disk --heights=100000"), minutes=17),
     "gpu-self-test": Part(
         "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. With cooperative "

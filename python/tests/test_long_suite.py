@@ -1,5 +1,6 @@
 """The runner of `./test long`, its record, and the manual's agreement with that record."""
 
+import itertools
 import json
 import math
 import os
@@ -9,6 +10,7 @@ import subprocess
 import long
 import long_record as record
 import pytest
+import speedup_plot
 from findings import Figure, Stale, figures_and_failures, run, within
 from long_needs import REMEDIES
 from long_parts import PARTS, QUICK_PARTS, Part
@@ -27,6 +29,14 @@ def test_the_manual_has_the_recorded_figures():
         # A part that failed may have ended before it had measured everything.
         measured = [claim for claim in made if claim.figure in one.figures or not one.failures]
         assert list(contradictions(measured, name, one.figures)) == []
+
+
+def test_the_readmes_plot_shows_the_stored_runs_and_their_recorded_speedup():
+    assert speedup_plot.PLOT.read_text() == speedup_plot.svg(), "run `python3 tests/speedup_plot.py`"
+    alone, (minutes, loss) = speedup_plot.stored_points()
+    (short, above), (longer, below) = next(pair for pair in itertools.pairwise(alone) if pair[1][1] <= loss)
+    equal = short * (longer / short) ** ((above - loss) / (above - below))
+    assert equal / minutes == pytest.approx(record.read()["worth-real-speed/4"].figures["worth"], abs=0.1)
 
 
 @pytest.mark.parametrize("name", QUICK_PARTS)
