@@ -31,7 +31,7 @@ enum Command {
     #[command(
         after_help = "Examples:\n  driftless-sim script --peers 8 train.py --epochs 2\n  driftless-sim script --peers 3 \
              train.py --data 'site-{peer}.csv'\n\nThis runs the script's code, with the Python that DRIFTLESS_PYTHON names or else the \
-             one on the PATH. The output folder has the scenario.toml of the run; docs/research/own-model.md says more."
+             one on the PATH. The output folder has the scenario.toml of the run; docs/research/own-code.md says more."
     )]
     Script(commands::script::Arguments),
     /// Run a scenario with every combination of values for some of its fields
