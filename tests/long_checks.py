@@ -217,7 +217,8 @@ def release() -> Findings:
     shutil.copytree(ROOT / "dist", ".", dirs_exist_ok=True)
     Path("simulations").symlink_to(ROOT / "simulations")
     subprocess.run([sys.executable, "-m", "venv", "venv"], check=True)
-    for page in ("README.md", "docs/start/install.md", "docs/research/experiments.md", "docs/organizers/bootstrap.md"):
+    pages = ("README.md", "docs/start/install.md", "docs/research/experiments.md", "docs/volunteers/networking.md")
+    for page in pages:
         example = (ROOT / page).read_text().split("```")[1].strip()
         # ./test runs those of `driftless` itself.
         for line in (line for line in example.splitlines() if not line.startswith("driftless ")):
