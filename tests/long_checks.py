@@ -229,6 +229,7 @@ def release() -> Findings:
 
 
 def dashboard() -> Findings:
+    install()
     folder = ROOT / "tests/browser"
     subprocess.run(["npm", "install", "--no-package-lock"], cwd=folder, check=True)
     yield from run("node --test dashboard.test.js", folder=folder)

@@ -1,10 +1,10 @@
-// The dashboard in headless Chromium. `driftless`, `chromium` and `promtool` must be on the PATH.
+// The dashboard in headless Chromium. `driftless`, `chromium`, `promtool` and a `python3` with the package must be on the PATH.
 // With SCREENSHOTS set to a folder, a picture of each view is saved there.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -14,6 +14,8 @@ import axe from "axe-core";
 import { chromium } from "playwright-core";
 
 const MARKUP = "</script><img src=x onerror=a()>";
+const ROOT = join(import.meta.dirname, "../..");
+const TEXT = join(ROOT, "compute/data/tinyshakespeare.txt");
 const folder = mkdtempSync(join(tmpdir(), "driftless-"));
 const nodes = [];
 let browser, addresses;
@@ -24,7 +26,11 @@ const run = (...all) => JSON.parse(execFileSync("driftless", words(...all)));
 // Starts a node, and returns its first event of this name.
 function start(wanted, ...all) {
   const flags = ["--listen", "127.0.0.1:0", "--no-upnp", "--threads", "1", "--least-step", "100000"];
-  const node = spawn("driftless", words(...all, ...flags), { stdio: ["ignore", "pipe", "ignore"] });
+  return launch(wanted, "driftless", words(...all, ...flags));
+}
+
+function launch(wanted, program, all) {
+  const node = spawn(program, all, { stdio: ["ignore", "pipe", "ignore"] });
   nodes.push(node);
   return new Promise((resolve, reject) => {
     node.on("exit", reject);
@@ -33,9 +39,8 @@ function start(wanted, ...all) {
 }
 
 before(async () => {
-  const text = join(import.meta.dirname, "../../compute/data/tinyshakespeare.txt");
   const model = ["--model", "gpt:2-2-32-32", "--period", "4", "--batch", "4", "--stop-at", "2M"];
-  const { invitation } = await start("founded", "a", "new", "plays", "--data", text, ...model);
+  const { invitation } = await start("founded", "a", "new", "plays", "--data", TEXT, ...model);
   run("b", "set", "--name", MARKUP);
   await start("announced", "b", "join", invitation);
   addresses = run("a", "dashboard");
@@ -81,16 +86,21 @@ test("the keyboard pauses, sets limits and lets the model write", () =>
   withPage({}, async (page) => {
     await page.keyboard.press("Tab");
     await page.keyboard.press("Enter");
-    await page.getByText("`driftless resume").waitFor();
+    await page.locator(".state", { hasText: /^paused/ }).waitFor();
+    await page.locator("li code", { hasText: /^driftless resume --dir \S+$/ }).waitFor();
+    assert.doesNotMatch(await page.locator(".lines").innerText(), / left/);
     await page.keyboard.press("Enter");
     await page.getByRole("button", { name: "Pause" }).waitFor();
 
-    for (const [value, outcome] of [["lots", /Not saved/], ["5GB", "Saved."]]) {
+    for (const [value, outcome] of [["lots", /Not saved. Traffic a month "lots"/], ["5GB", "Saved."]]) {
       await page.getByLabel("Traffic a month").fill(value);
       await page.keyboard.press("Enter");
       await page.getByText(outcome, { exact: true }).waitFor();
+      assert.equal(await page.locator("[aria-invalid]").count(), Number(value === "lots"));
     }
     assert.equal(run("a", "set").limits.monthly, "5GB");
+    await page.getByLabel("Disk").fill("1");
+    assert.equal(await page.locator("#saved").innerText(), "");
 
     await page.getByLabel("Prompt").fill("ROMEO:");
     await page.keyboard.press("Enter");
@@ -119,6 +129,70 @@ test("promtool accepts the metrics", async () => {
   execFileSync("promtool", ["check", "metrics"], { input });
 });
 
+// Opens a peer's page once it has a validation, checks it against `status`, and returns it with the session's text.
+async function validatedPage(peer) {
+  const page = await browser.newPage();
+  page.setDefaultTimeout(120_000);
+  await page.goto(run(peer, "dashboard").url.slice(0, -1));
+  await page.getByText(/validation loss \d/).waitFor();
+  await page.getByRole("button", { name: "Pause" }).click();
+  await page.locator(".state", { hasText: /^paused/ }).waitFor();
+  const status = execFileSync("driftless", ["--dir", join(folder, peer), "status"]).toString();
+  for (const label of ["model", "members", "my share"]) {
+    const [, text] = status.match(new RegExp(`^  ${label} +(.*)`, "m"));
+    // A last round may still change the numbers.
+    await page.getByText(new RegExp(`^${text.replace(/[()]/g, "\\$&").replace(/[\d.]+/g, "[\\d.]+")}$`)).waitFor();
+  }
+  await checkLayout(page, peer);
+  return [page, await page.locator("#sessions").innerText()];
+}
+
+test("a table has its rows, its balanced accuracy and its upload cap, and a node that hangs or dies does not look alive", async () => {
+  const table = join(folder, "ward.csv");
+  const rows = Array.from({ length: 2000 }, (_, at) => `${(at * 37) % 101}.5,${(at * 11) % 53}.25,${at % 10 ? "no" : "yes"}`);
+  writeFileSync(table, ["dose,level,outcome", ...rows].join("\n"));
+  await start("founded", "table", "new", "ward", "--data", table, "--private", "--min-sites", "1", "--stop-at", "1M", "--up", "5Mbit");
+  const [page, text] = await validatedPage("table");
+  assert.match(text, /Rows\s+\d+ of 1000000[^]*balanced accuracy \d[^]*on \d+ samples[^]*My rows per second/);
+  assert.doesNotMatch(text, /tokens|nats/i);
+  assert.equal(await page.getByLabel("Upload").inputValue(), "5Mbit");
+
+  for (const signal of ["SIGSTOP", "SIGKILL"]) {
+    nodes.at(-1).kill(signal);
+    await page.locator("#problems code", { hasText: /^driftless run --dir \S+table$/ }).waitFor();
+    assert.doesNotMatch(await page.locator("body").innerText(), /online|paused|steps\/s|connected|Resume|Save/);
+    if (signal === "SIGKILL") break;
+    nodes.at(-1).kill("SIGCONT");
+    await page.getByRole("button", { name: "Resume" }).waitFor();
+  }
+  nodes.pop();
+  await page.goto(execFileSync("driftless", ["--dir", join(folder, "table"), "dashboard"], { stdio: "pipe" }).toString());
+  assert.match(await page.locator("main").innerText(), /stopped[^]*stays paused[^]*driftless predict ward/);
+  await page.close();
+});
+
+test("a fine-tuning session has its tokens, and its model writes", async () => {
+  const model = ["--from", join(ROOT, "simulations/models/dictionary"), "--lora", "2", "--period", "4"];
+  await start("founded", "tuning", "new", "tuned", "--data", TEXT, ...model);
+  const [page, text] = await validatedPage("tuning");
+  assert.match(text, /Tokens\s+\d+ of \d+[^]*My tokens per second/);
+  await page.getByRole("button", { name: "Write" }).click();
+  await page.locator("output", { hasText: /^[^]{100}/ }).waitFor();
+  await page.close();
+});
+
+test("a script has its samples and its own metric", async () => {
+  await launch("founded", "python3", [join(import.meta.dirname, "script.py"), join(folder, "script")]);
+  const exit = once(nodes.pop(), "exit");
+  const [page, text] = await validatedPage("script");
+  assert.match(text, /Samples\s+\d+ of 640000000[^]*validation loss 0\.500, dice 0\.7500[^]*on 64 samples/);
+  assert.doesNotMatch(text, /tokens|nats|write/i);
+  await page.close();
+  // The node would outlive its killed script.
+  run("script", "stop");
+  await exit;
+});
+
 // This ends the session, so it comes last.
 test("a volunteer sees the finished run in an open tab, and again without a node", async () => {
   const [page, errors] = [await browser.newPage(), []];
@@ -137,8 +211,8 @@ test("a volunteer sees the finished run in an open tab, and again without a node
   const checkFinished = async (name) => {
     await page.getByText("complete", { exact: true }).waitFor();
     const text = await page.locator("main").innerText();
-    assert.match(text, /Validation loss\s+\d\.\d{3}\s+My part\s+[1-9][^]*driftless export plays[^]*Loss in nats/);
-    assert.doesNotMatch(text, /does not answer|has stopped|connected|only voter|Pause|Time left/);
+    assert.match(text, /validation loss \d\.\d{3}[^]*My share\s+[1-9][^]*driftless export plays[^]*Loss/);
+    assert.doesNotMatch(text, /does not answer|has stopped|connected|only voter|Pause| left/);
     assert.ok(text.includes(MARKUP));
     await checkLayout(page, name);
     return text;

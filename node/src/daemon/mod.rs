@@ -14,4 +14,5 @@ pub(crate) mod resume;
 pub(crate) mod saved;
 pub(crate) mod settings;
 pub(crate) mod standing;
+pub(crate) mod status;
 pub(crate) mod summary;

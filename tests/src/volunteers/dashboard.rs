@@ -45,6 +45,7 @@ fn it_needs_the_token_and_this_host_and_keeps_its_address() {
         assert_eq!(request(&format!("{origin}{path}"), "", None).0, 403, "{path}");
     }
     assert_eq!(request(url, "Host: localhost:8080\r\n", None).0, 200);
+    assert_eq!(request(url.trim_end_matches('/'), "", None).0, 307);
 
     let post = |path: &str, body| -> Value {
         serde_json::from_str(
@@ -54,7 +55,8 @@ fn it_needs_the_token_and_this_host_and_keeps_its_address() {
     };
     assert_eq!(post("pause", pause)["command"], "pause");
     waits(&mut node, "paused with");
-    assert!(post("limits", json!({ "hours": "soon" }))["error"].as_str().unwrap().contains("22-7"));
+    let refused = post("limits", json!({ "disk": "1GB", "hours": "soon" }));
+    assert!(refused["field"] == "hours" && refused["error"].as_str().unwrap().contains("22-7"), "{refused}");
     assert_eq!(post("limits", json!({ "monthly": "3GB" }))["usage"]["monthly"]["limit"], 3_000_000_000_u64);
     assert!(
         !post("write", json!({ "session": "plays", "prompt": "To", "seed": 1 }))["text"]

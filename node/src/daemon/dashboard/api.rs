@@ -9,10 +9,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use driftless_compute::sample::Sampling;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::metrics;
+use super::{metrics, with_views};
 use crate::daemon::limits::Limits;
 use crate::daemon::local_socket::{Question, Request, Verb};
 use crate::error::CommandError;
@@ -54,7 +54,7 @@ pub(super) fn routes(base: &str, folder: Folder, node: mpsc::Sender<Request>) ->
 }
 
 async fn overview(State(api): State<Api>) -> Json<Value> {
-    reply(api.ask(Question::new(Verb::Overview, None)).await)
+    reply(api.ask(Question::new(Verb::Overview, None)).await.map(with_views))
 }
 
 async fn prometheus(State(api): State<Api>) -> impl IntoResponse {
@@ -76,8 +76,13 @@ async fn pause(State(api): State<Api>, Json(wanted): Json<Pausing>) -> Json<Valu
     reply(api.ask(Question { offline: wanted.offline, ..Question::new(verb, Some(wanted.session)) }).await)
 }
 
-async fn limits(State(api): State<Api>, Json(changes): Json<Value>) -> Json<Value> {
-    reply(match serde_json::from_value::<Limits>(changes) {
+async fn limits(State(api): State<Api>, Json(changes): Json<Map<String, Value>>) -> Json<Value> {
+    for (field, value) in &changes {
+        if let Err(error) = Limits::deserialize(json!({ field: value })) {
+            return Json(json!({ "error": error.to_string(), "field": field }));
+        }
+    }
+    reply(match Limits::deserialize(changes) {
         Ok(changes) => api.ask(Question { limits: Some(changes), ..Question::new(Verb::Set, None) }).await,
         Err(error) => Err(error.to_string()),
     })

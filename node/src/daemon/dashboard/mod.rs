@@ -16,7 +16,7 @@ use axum::Router;
 use axum::extract::{Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -26,7 +26,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::daemon::local_socket::Request;
+use crate::daemon::status::View;
 use crate::error::CommandError;
+use crate::terminal::hints::with_dir;
 use driftless_runtime::store::Folder;
 use farewell::Farewell;
 
@@ -107,6 +109,8 @@ impl Dashboard {
         let last =
             post(async |State(farewell): State<Farewell>| farewell.subscribe()).with_state(farewell.clone());
         let mut routes: Router = api::routes(&base, folder.clone(), node).route(&format!("{base}last"), last);
+        let page = Redirect::temporary(&base);
+        routes = routes.route(base.trim_end_matches('/'), get(async move || page));
         for (name, media_type, content) in FILES {
             routes = routes.route(
                 &format!("{base}{name}"),
@@ -137,6 +141,15 @@ impl Drop for Dashboard {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+/// Adds to an overview what `status` says about each session, and the command that starts the node.
+fn with_views(mut overview: Value) -> Value {
+    for session in overview["sessions"].as_array_mut().into_iter().flatten() {
+        session["view"] = json!(session.as_object().map(View::of));
+    }
+    overview["start"] = with_dir("`driftless run`").into();
+    overview
 }
 
 /// Whether a request was made for this machine, and not by another site. Any port will do, so that SSH can forward it.

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use super::FILES;
-use crate::terminal::hints::with_dir;
+use super::{FILES, with_views};
 use driftless_runtime::store::{Folder, StoreError};
 
 /// The page's name in the data folder.
@@ -13,7 +12,7 @@ pub(crate) const PAGE: &str = "dashboard.html";
 
 /// The overview of these sessions when no node is running.
 pub(super) fn overview(sessions: Vec<Value>) -> Value {
-    json!({ "sessions": sessions, "advice": with_dir("`driftless run` resumes training") })
+    with_views(json!({ "sessions": sessions }))
 }
 
 /// Writes the page for these objects of the overview, and returns its path.

@@ -63,7 +63,7 @@ pub(super) struct Hosted {
     /// When it first started.
     pub began: Option<Instant>,
     pub waits: Waits,
-    /// The samples since the process started, for the time that is left.
+    /// The samples since the last pause or stall, for the time that is left.
     pub pace: History,
     pub summary: Summary,
     pub recording: Recording,

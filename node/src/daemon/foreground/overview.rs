@@ -9,7 +9,8 @@ use super::Foreground;
 use super::hosted::Hosted;
 use super::trend::TREND;
 use crate::daemon::standing::Standing;
-use crate::terminal::hints::with_dir;
+use crate::daemon::summary::model_commands;
+use driftless_network::bandwidth::Rate;
 use driftless_runtime::engine::gpu_driver;
 use driftless_runtime::privacy::OwnNoise;
 use driftless_runtime::session::left_out::LeftOut;
@@ -78,32 +79,6 @@ impl Hosted {
             .flat_map(|(charter, control)| LeftOut::all(charter, control, &roster.credit))
             .collect()
     }
-
-    /// What is wrong, each with its remedies.
-    fn problems(&self) -> Vec<Value> {
-        let status = self.status();
-        let lasts = |seconds, patience: Duration| seconds >= patience.as_secs();
-        let wait = status.as_ref().map_or_else(|| self.held(), |status| status.wait.clone());
-        let wait = wait.filter(|wait| {
-            self.is_live()
-                && !self.is_finished()
-                && wait.matter.patience().is_some_and(|patience| lasts(wait.seconds, patience))
-        });
-        let texts = status
-            .into_iter()
-            .flat_map(|status| {
-                [status.disk, status.status.halted, status.warning, self.trend.warning(self.own_noise())]
-            })
-            .flatten();
-        let failure =
-            self.outcome.iter().filter_map(|outcome| outcome.as_ref().err()).map(ToString::to_string);
-        let all = wait
-            .map(|wait| (wait.what, wait.advice))
-            .into_iter()
-            .chain(texts.chain(failure).map(|what| (what, Vec::new())));
-        all.map(|(what, advice)| json!({ "what": with_dir(&what), "advice": with_dir(&advice.join("; ")) }))
-            .collect()
-    }
 }
 
 impl Foreground {
@@ -113,7 +88,12 @@ impl Foreground {
         // A folder of an earlier release has none until its session runs.
         object["summary"] =
             json!((!hosted.summary.peers.is_empty()).then(|| hosted.summary.without_curves()));
-        object["commands"] = json!(hosted.recording.commands);
+        let has_model = !hosted.is_live() && hosted.summary.tokens > 0;
+        let after_stop = || has_model.then(|| model_commands(self.node.folder(), &hosted.manifest));
+        object["commands"] = json!(hosted.recording.commands.clone().or_else(after_stop));
+        object["paused"] = hosted.pause.is_some().into();
+        object["failure"] =
+            hosted.outcome.as_ref().and_then(|outcome| Some(outcome.as_ref().err()?.to_string())).into();
         object["gpu_warning"] = gpu_driver::fallback_warning().into();
         object
     }
@@ -187,11 +167,11 @@ impl Foreground {
     pub(super) fn session_objects(&self) -> Vec<Value> {
         let session = |hosted: &Hosted| {
             let mut object = self.status_object(hosted);
-            object["paused"] = hosted.pause.is_some().into();
             object["writes_text"] = hosted.manifest.model.is_of_texts().into();
             object["has_script"] = hosted.has_script().into();
-            object["peers"] = json!(hosted.summary.peers);
-            object["problems"] = hosted.problems().into();
+            let cap = |rate: Rate| rate.limit().map(|_| rate.to_string());
+            object["caps"] =
+                json!({ "up": cap(hosted.options.caps.up), "down": cap(hosted.options.caps.down) });
             object["history"] = json!(hosted.summary.curves.samples());
             object
         };
@@ -200,9 +180,6 @@ impl Foreground {
 
     pub(super) fn overview(&self) -> Value {
         let (mut overview, traffic) = (self.guard.overview(), self.node.traffic());
-        if let Some(warnings) = overview["warnings"].as_array_mut() {
-            warnings.extend(gpu_driver::fallback_warning().map(|text| Value::from(with_dir(&text))));
-        }
         let downloads = self.openings().into_iter().map(|opening| opening.object());
         overview["sessions"] = self.session_objects().into_iter().chain(downloads).collect();
         overview["node"] = json!({

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use driftless_protocol::PeerKey;
 
 use super::hosted::Hosted;
-use crate::daemon::summary::{Finish, Sample, Validation, model_commands};
+use crate::daemon::summary::{Finish, History, Sample, Validation, lines, model_commands};
 use crate::terminal::report::{Line, Report};
 use driftless_runtime::session::node::{Node, SessionStatus};
 use driftless_runtime::session::wait::Matter;
@@ -31,6 +31,11 @@ pub(super) struct Recording {
 impl Hosted {
     /// Brings the summary up to date, and stores it if that is due.
     pub(super) fn record(&mut self, node: &Node) {
+        let follows = |status: SessionStatus| status.wait.is_some_and(|wait| wait.matter.only_follows());
+        // A pause or a stall says nothing about the time that is left.
+        if !self.is_training() && !self.status().is_some_and(follows) {
+            self.pace = History::default();
+        }
         let Some(status) = self.status() else { return };
         let was_finished = self.is_finished();
         self.follow_state(&status, node.key());
@@ -134,7 +139,7 @@ impl Hosted {
 
     /// The summary as text, if training has finished.
     pub(super) fn conclusion(&self) -> Option<String> {
-        Some(self.summary.lines(self.recording.commands.as_ref()?).join("\n"))
+        Some(lines(&self.summary.figures(), self.recording.commands.as_ref()?))
     }
 
     /// Returns the conclusion once, for a session that stays online after its training. Any other shows it when it ends.

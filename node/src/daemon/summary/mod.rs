@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::Weight;
+use driftless_protocol::agreed::manifest::{Manifest, Target, Weight};
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::session::credit::Credit;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,7 @@ use driftless_runtime::store::{Folder, SessionFolder, StoreError};
 
 pub(crate) use commands::{model_commands, selector};
 pub(crate) use history::{History, Sample};
+pub(crate) use text::{Figure, lines};
 
 const FILE: Note<Summary> = Note::named("summary.json");
 /// A summary lists this peer, and this many members with the most tokens.
@@ -44,6 +45,9 @@ pub(crate) struct Summary {
     /// What those count, if that is not tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
+    /// What the label of a regression is divided by.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label_scale: Option<f32>,
     pub finished: Option<Finish>,
     /// The latest validation that no rollback has undone.
     pub result: Option<Validation>,
@@ -94,6 +98,11 @@ pub(crate) struct Peer {
     pub own: bool,
     pub member: bool,
     pub voter: bool,
+}
+
+/// What a session counts, in the plural.
+pub(crate) fn unit(manifest: &Manifest) -> &'static str {
+    if manifest.model.is_external() { "samples" } else { manifest.unit() }
 }
 
 impl Validation {
@@ -178,7 +187,12 @@ impl Summary {
         }
         (self.height, self.tokens) = (control.height, control.counted_tokens);
         self.stop_at = charter.stop_at(control);
-        self.unit = charter.manifest.data.schema().map(|_| charter.manifest.unit().into());
+        let manifest = &charter.manifest;
+        self.unit = Some(unit(manifest)).filter(|unit| *unit != "tokens").map(String::from);
+        self.label_scale = match manifest.data.schema().map(|schema| &schema.label.holds) {
+            Some(Target::Value(scale)) if !manifest.method.is_exact() => Some(scale.spread),
+            _ => None,
+        };
         self.finished = match charter.is_complete(control) {
             true => Some(Finish::Complete),
             false => control.has_converged().then_some(Finish::Converged),

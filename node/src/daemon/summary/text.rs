@@ -1,10 +1,21 @@
-//! A summary as indented lines, for `status` and for the end of a run.
+//! A summary as labelled figures, for `status`, the dashboard and the end of a run.
 
 use super::{Finish, Peer, Summary, Validation};
 use driftless_runtime::store::validation::Metrics;
 
 /// The text names this many members with the most tokens.
 const MAX_NAMED: usize = 4;
+
+/// A label and its text.
+pub(crate) type Figure = (String, String);
+
+/// The figures as indented lines, and the `commands` that use the model.
+pub(crate) fn lines(figures: &[Figure], commands: &[String]) -> String {
+    let mut lines = Vec::from_iter(figures.iter().map(|(label, text)| format!("  {label:8} {text}")));
+    lines.extend((!commands.is_empty()).then(|| "Use the model with:".to_owned()));
+    lines.extend(commands.iter().map(|command| format!("  {command}")));
+    lines.join("\n")
+}
 
 impl Finish {
     pub(crate) fn text(self) -> &'static str {
@@ -28,7 +39,11 @@ impl Validation {
             Some((rows, sites)) => format!(", on {rows} samples of {sites} sites"),
             None => String::new(),
         };
-        format!("validation loss {:.3}{scores} (at height {}{head}{basis})", self.loss, self.height)
+        // The loss of a regression is the mean squared error of the scaled label.
+        let error =
+            summary.label_scale.map(|scale| format!(", RMSE {:.3}", self.loss.sqrt() * f64::from(scale)));
+        let error = error.unwrap_or_default();
+        format!("validation loss {:.3}{error}{scores} (at height {}{head}{basis})", self.loss, self.height)
     }
 }
 
@@ -45,29 +60,24 @@ impl Summary {
         self.unit.as_deref().unwrap_or("tokens")
     }
 
-    /// The whole summary, and the `commands` that use the model.
-    pub(crate) fn lines(&self, commands: &[String]) -> Vec<String> {
+    /// The progress, the result, and who has contributed to it.
+    pub(crate) fn figures(&self) -> Vec<Figure> {
         let goal = self
             .stop_at
             .filter(|_| self.finished.is_none())
             .map_or(String::new(), |goal| format!(" of {goal}"));
-        let mut lines = vec![format!("  {:8} {}{goal}", self.unit(), self.tokens)];
-        lines.extend(self.outcome_lines());
-        lines.extend((!commands.is_empty()).then(|| "Use the model with:".to_owned()));
-        lines.extend(commands.iter().map(|command| format!("  {command}")));
-        lines
-    }
-
-    /// The result, and who has contributed to it.
-    pub(crate) fn outcome_lines(&self) -> Vec<String> {
         let share = match self.own() {
             Some(Peer { weight: Some(weight), .. }) => format!("{:.1}% by rows", 100.0 * weight),
             Some(Peer { share, tokens, .. }) => format!("{:.1}%, {tokens} {}", 100.0 * share, self.unit()),
             None => format!("0.0%, 0 {}", self.unit()),
         };
-        let result = self.result.map(|result| format!("  model    {}", result.text(self)));
-        let shares = (self.contributors > 0).then(|| format!("  shares   {}", self.shares()));
-        [result, Some(format!("  my share {share}")), shares].into_iter().flatten().collect()
+        let figures = [
+            (self.unit(), Some(format!("{}{goal}", self.tokens))),
+            ("model", self.result.map(|result| result.text(self))),
+            ("my share", Some(share)),
+            ("shares", (self.contributors > 0).then(|| self.shares())),
+        ];
+        figures.into_iter().filter_map(|(label, text)| Some((label.into(), text?))).collect()
     }
 
     fn shares(&self) -> String {

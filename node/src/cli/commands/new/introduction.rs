@@ -5,7 +5,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::creation::outlook::{self, Outlook};
 use crate::daemon::foreground::count;
-use crate::daemon::summary::selector;
+use crate::daemon::summary::{selector, unit};
 use crate::terminal::hints::dir_flag;
 use crate::terminal::output::Output;
 use driftless_runtime::session::wait::dependence;
@@ -14,7 +14,7 @@ use driftless_runtime::store::Folder;
 /// Prints the end and the speedup of a session of the data `folder`, and stores the details.
 pub(super) fn print(folder: &Folder, manifest: &Manifest, outlook: Outlook, output: Output) {
     let (Outlook { speedup, mut details }, own) = (outlook, folder.session(manifest.id()));
-    let unit = if manifest.model.is_external() { "samples" } else { manifest.unit() };
+    let unit = unit(manifest);
     if let Some(end) = manifest.stop_at.filter(|_| own.stays_online() && !manifest.method.is_exact()) {
         details.push(format!(
             "note: the session ends with its learning rate schedule, after {end} {unit}, and this peer then stays online. \

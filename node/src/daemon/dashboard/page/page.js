@@ -1,7 +1,15 @@
 // The dashboard. Names and messages may come from other peers, so they only ever become text nodes.
 
 const POLL_MS = 2000;
-const FINISHED = { complete: "complete", converged: "finished, since the validation loss has stopped improving" };
+// A node that takes longer to answer is taken to hang.
+const TIMEOUT_MS = 8000;
+// The seconds between two labels of a time axis, of which uPlot takes the shortest that has room.
+const TICKS = [
+  [1, [1, 2, 5, 10, 15, 30]],
+  [60, [1, 2, 3, 5, 10, 15, 30]],
+  [3600, [1, 2, 3, 6, 12]],
+  [86400, [1, 2, 4, 7, 14, 28, 56]],
+].flatMap(([unit, counts]) => counts.map((number) => number * unit));
 const byId = (id) => document.getElementById(id);
 const count = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
 const percent = (share) => `${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`;
@@ -12,38 +20,40 @@ function bytes(number) {
   return `${Number((number / 1000 ** unit).toPrecision(3))}\u00a0${["B", "kB", "MB", "GB", "TB"][unit]}`;
 }
 
-function duration(seconds) {
-  const minutes = Math.ceil(seconds / 60);
-  return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
-}
-
 function element(tag, ...children) {
   const made = document.createElement(tag);
   made.append(...children);
   return made;
 }
 
-// Leaves unchanged content alone, so that selections survive and screen readers stay quiet.
+// Leaves unchanged children alone, so that selections survive and screen readers stay quiet.
 function fill(parent, children) {
-  if (parent.textContent !== children.map((child) => child.textContent).join("")) parent.replaceChildren(...children);
+  while (parent.children.length > children.length) parent.lastChild.remove();
+  children.forEach((child, at) => {
+    const old = parent.children[at];
+    if (!old) parent.append(child);
+    else if (old.textContent !== child.textContent) old.replaceWith(child);
+  });
 }
+
+// A text whose commands are in backticks.
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? element("code", part) : part));
 
 function showFigures(list, figures) {
-  const known = Object.entries(figures).filter(([, value]) => value);
-  fill(list, known.map(([name, value]) => element("div", element("dt", name), element("dd", value))));
+  const known = figures.filter(([, value]) => value);
+  fill(list, known.map(([name, value]) => element("div", element("dt", name), element("dd", ...withCode(value)))));
 }
 
-function showProblems(list, problems) {
-  const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
-  fill(list, problems.map(({ what, advice }) => element("li", element("strong", sentence(what)), advice ? sentence(advice) : "")));
+function showList(list, texts) {
+  fill(list, texts.map((text) => element("li", ...withCode(text))));
 }
 
 async function request(path, body) {
   const post = body && { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
   try {
-    return await (await fetch(path, post)).json();
+    return await (await fetch(path, post ?? { signal: AbortSignal.timeout(TIMEOUT_MS) })).json();
   } catch {
-    return { error: "the node does not answer; if it has stopped, `driftless run` starts it" };
+    return { error: "the node does not answer" };
   }
 }
 
@@ -55,24 +65,13 @@ function clock(_, times) {
   return times.map((time) => format(1000 * time));
 }
 
-function summaryFigures({ tokens, stop_at, result, peers, contributors, finished }) {
-  const own = peers.find((peer) => peer.own) ?? { share: 0, tokens: 0 };
-  return {
-    Tokens: count(tokens) + (stop_at && !finished ? ` of ${count(stop_at)}` : ""),
-    "Validation loss": result?.loss.toFixed(3),
-    Accuracy: result?.accuracy != null && percent(result.accuracy),
-    [result?.sites > 1 ? "Mean of the sites' AUC" : "AUC"]: result?.auc?.toFixed(3),
-    "My part": own.weight ? `${percent(own.weight)} by rows` : `${percent(own.share)} (${count(own.tokens)})`,
-    Contributors: finished && `${contributors}`,
-  };
-}
-
-function trainingFigures(session) {
-  return {
-    "Time left": session.seconds_left && duration(session.seconds_left),
-    Members: `${session.members}, ${session.connected} connected`,
-    "Up and down": `${bytes(session.bytes_sent)}, ${bytes(session.bytes_received)}`,
-  };
+// The samples, with an empty one wherever the node has recorded none for a while.
+function withGaps(history) {
+  const intervals = history.slice(1).map(({ time }, at) => time - history[at].time);
+  const usual = intervals.toSorted((a, b) => a - b)[intervals.length >> 1];
+  return history.flatMap((sample, at) =>
+    intervals[at] > 3 * usual ? [sample, { ...sample, time: sample.time + usual, loss: null, tokens_per_second: null }] : sample,
+  );
 }
 
 function plot(parent, labels) {
@@ -86,7 +85,7 @@ function plot(parent, labels) {
     { stroke: color("--quiet"), points: { show: true, size: 11 }, paths: () => null },
   ];
   const series = labels.map((label, at) => ({ label, value, width: 2, ...styles[at] }));
-  const axes = [{ ...axis, space: 100, size: 30, values: clock }, { ...axis, values: (_, all) => all.map(count) }];
+  const axes = [{ ...axis, space: 80, incrs: TICKS, size: 30, values: clock }, { ...axis, values: (_, all) => all.map(count) }];
   const chart = new uPlot({ width: 300, height: 180, series: [{}, ...series], axes, legend: { live: false } }, [], parent);
   new ResizeObserver(() => requestAnimationFrame(() => chart.setSize({ width: parent.clientWidth, height: 180 }))).observe(parent);
   darkMode.addEventListener("change", () => chart.redraw());
@@ -98,7 +97,7 @@ class Card {
     this.root = byId("session").content.firstElementChild.cloneNode(true);
     byId("sessions").append(this.root);
     this.loss = plot(this.part(".loss"), ["training", "validation", "change by the owner"]);
-    this.speed = plot(this.part(".speed"), ["tokens per second"]);
+    this.speed = plot(this.part(".speed"), ["speed"]);
     const pause = (paused, offline) => request("pause", { session: id, paused, offline }).then(refresh);
     this.part(".pause").onclick = () => pause(!this.isPaused, false);
     this.part(".offline").onclick = () => pause(true, true);
@@ -116,30 +115,26 @@ class Card {
   }
 
   show(session, hasNode) {
-    const { summary, history = [], problems = [] } = session;
-    const finished = FINISHED[summary?.finished];
-    const isActive = session.ended === false && !finished;
-    this.root.classList.toggle("finished", Boolean(finished));
+    const { summary, history = [], view } = session;
+    // Without a node, only what has ended is still known.
+    const isKnown = hasNode || session.ended;
+    const isActive = hasNode && session.ended === false && !summary?.finished;
+    this.root.classList.toggle("finished", Boolean(isKnown && summary?.finished));
     this.isPaused = session.paused;
     this.part("h2").textContent = session.name;
-    // The wait between two slots is part of training.
-    const label = session.wait?.matter === "round" ? "training" : session.wait?.what;
-    const state = problems.length || session.ended ? session.state.split(":")[0] : (label ?? session.state);
-    this.part(".state").textContent = finished ?? state;
+    this.part(".state").replaceChildren(...withCode(isKnown ? view.state : "unknown"));
     this.part(".pause").textContent = session.paused ? "Resume" : "Pause";
-    this.part(".pause").hidden = !(isActive || (session.paused && !session.ended));
-    this.part(".offline").hidden = !isActive;
-    showProblems(this.part(".problems"), problems);
-    this.part(".depends").textContent = (isActive && session.depends_on?.replace(/^./, (first) => first.toUpperCase())) || "";
+    this.part(".pause").hidden = !(isActive || (hasNode && session.paused && !session.ended));
+    this.part(".offline").hidden = !isActive || session.height === undefined;
+    showList(this.part(".advice"), isKnown ? view.advice : []);
+    showList(this.part(".problems"), isKnown ? view.warnings.map(([, text]) => text) : []);
     Object.assign(this.part("progress"), { hidden: !summary?.stop_at, max: summary?.stop_at ?? 1, value: summary?.tokens ?? 0 });
-    showFigures(this.part(".figures"), {
-      ...(summary && summaryFigures(summary)),
-      ...(isActive && session.height !== undefined && trainingFigures(session)),
-    });
-    this.part(".commands").hidden = !session.commands?.length;
-    fill(this.part(".commands pre"), (session.commands ?? []).map((command) => element("code", `${command}\n`)));
+    showFigures(this.part(".lines"), [...view.outcome, ...(hasNode ? view.activity : [])]);
+    for (const unit of this.root.querySelectorAll(".unit")) unit.textContent = summary?.unit ?? "tokens";
+    this.part(".commands").hidden = !view.commands.length;
+    fill(this.part(".commands pre"), view.commands.map((command) => element("code", `${command}\n`)));
     this.part(".curves").hidden = !isActive && history.length < 2;
-    this.showCurves(history);
+    this.showCurves(withGaps(history));
     this.showPeers(summary?.peers ?? []);
     this.part(".write").hidden = !(session.writes_text && hasNode);
   }
@@ -169,37 +164,39 @@ const cards = new Map();
 // The fields that the user has edited and not saved.
 const edited = new Set();
 
-function showMachine({ node, usage, limits }) {
+function showMachine({ node, usage, limits, sessions }) {
   byId("node").textContent = `peer ${node.key.slice(0, 8)}, ${node.online ? "online" : "offline"}`;
   const against = ({ used, limit }, format) => used !== null && format(used) + (limit ? ` of ${format(limit)}` : "");
-  showFigures(byId("usage"), {
-    "Traffic this month": against(usage.monthly, bytes),
-    CPU: against(usage.cpu, percent),
-    Memory: against(usage.memory, bytes),
-    Disk: against(usage.disk, bytes),
-  });
+  showFigures(byId("usage"), [
+    ["Traffic this month", against(usage.monthly, bytes)],
+    ["CPU", against(usage.cpu, percent)],
+    ["Memory", against(usage.memory, bytes)],
+    ["Disk", against(usage.disk, bytes)],
+  ]);
   for (const input of byId("limits").querySelectorAll("input")) {
     if (edited.has(input)) continue;
     if (input.type === "checkbox") input.checked = limits[input.name] ?? input.dataset.default === "true";
-    else input.value = limits[input.name] ?? "";
+    // A session may have a cap of its own, until the field replaces it.
+    else input.value = sessions.map(({ caps }) => caps?.[input.name]).find(Boolean) ?? limits[input.name] ?? "";
   }
 }
 
-function problemsOf({ node, sessions, warnings, advice }) {
+function problemsOf({ node, sessions, warnings, start, error }) {
+  if (error) return [`${error}. If it has stopped, ${start} starts it again`];
   if (!node) {
     const isOver = sessions.length && sessions.every(({ state, summary }) => summary?.finished || state === "left");
-    return isOver ? [] : [{ what: "the node has stopped", advice }];
+    return isOver ? [] : [`the node has stopped. ${start} starts it again`];
   }
-  const problems = [...warnings, node.problem].filter(Boolean).map((what) => ({ what }));
-  return sessions.length ? problems : [...problems, { what: "there is no session", advice: "join one with `driftless join`" }];
+  return [...warnings, node.problem, !sessions.length && "there is no session. Join one with `driftless join`"].filter(Boolean);
 }
 
-// Whether the overview on the page is that of a running node. It is not once the node has sent its last one.
-let hasNode = true;
+// The overview on the page. It has no `node` once that has stopped, or while it does not answer.
+let shown = { node: {}, sessions: [], start: "`driftless run`" };
 
 function show(overview) {
-  hasNode = Boolean(overview.node);
-  showProblems(byId("problems"), problemsOf(overview));
+  const hasNode = Boolean(overview.node);
+  shown = overview;
+  showList(byId("problems"), problemsOf(overview));
   for (const [id, card] of cards) card.root.hidden = !overview.sessions.some(({ session }) => session === id);
   for (const session of overview.sessions) {
     if (!cards.has(session.session)) cards.set(session.session, new Card(session.session));
@@ -207,18 +204,18 @@ function show(overview) {
   }
   byId("resources").hidden = !hasNode;
   if (hasNode) showMachine(overview);
-  else byId("node").textContent = "no node is running";
+  else byId("node").textContent = overview.error ? "" : "no node is running";
 }
 
 // The open request that the node answers with its last overview when it exits.
 let farewell = null;
 
 async function refresh() {
-  const hadNode = hasNode;
+  const before = shown;
   const overview = await request("overview");
-  // The last overview may have overtaken this answer.
-  if (!hasNode && (hadNode || overview.error)) return;
-  if (overview.error) return showProblems(byId("problems"), [{ what: overview.error }]);
+  // The node's last overview stays until another node answers. It may have overtaken this answer.
+  if (!shown.node && !shown.error && (shown !== before || overview.error)) return;
+  if (overview.error) return show({ ...shown, node: null, error: overview.error });
   show(overview);
   farewell ??= request("last", {}).then((last) => {
     farewell = null;
@@ -226,12 +223,23 @@ async function refresh() {
   });
 }
 
-byId("limits").oninput = ({ target }) => edited.add(target);
+// Says what became of the form, and marks the input that was refused.
+function showSaved(text, refused) {
+  Object.assign(byId("saved"), { textContent: text, className: text.startsWith("Not") ? "refused" : "" });
+  for (const input of byId("limits").elements) input.ariaInvalid = input === refused ? "true" : null;
+}
+
+byId("limits").oninput = ({ target }) => {
+  edited.add(target);
+  showSaved("");
+};
 byId("limits").onsubmit = async (event) => {
   event.preventDefault();
   const valueOf = (input) => (input.type === "checkbox" ? input.checked : input.value.trim() || input.dataset.none);
-  const { error } = await request("limits", Object.fromEntries([...edited].map((input) => [input.name, valueOf(input)])));
-  byId("saved").textContent = error ? `Not saved: ${error}` : "Saved.";
+  const { error, field } = await request("limits", Object.fromEntries([...edited].map((input) => [input.name, valueOf(input)])));
+  const refused = [...edited].find((input) => input.name === field);
+  const which = refused ? `${refused.labels[0].textContent.trim()} "${refused.value}": ` : "";
+  showSaved(error ? `Not saved. ${which}${error}` : "Saved.", refused);
   if (!error) edited.clear();
   await refresh();
 };

@@ -37,6 +37,7 @@ pub struct Scene {
     /// Whether members can be revoked.
     closed: bool,
     has_owner: bool,
+    has_end: bool,
     /// The bandwidth limit that prevents this peer from training, if any.
     pub slow: Option<SlowLine>,
 }
@@ -60,6 +61,7 @@ impl Scene {
             resetter,
             closed: charter.is_closed(),
             has_owner: charter.manifest.owner.is_some(),
+            has_end: manifest.stop_at.is_some(),
             slow,
         }
     }
@@ -322,6 +324,9 @@ impl Scene {
         let mut advice = vec![format!("training resumes automatically as soon as {back}")];
         if connected == 0 {
             advice.push("no other peer of this session answers: is this machine online?".into());
+            advice.extend(self.has_end.then(|| {
+                "if the session has ended meanwhile, this peer gets the result once another member runs `driftless serve`".into()
+            }));
         }
         if creator.is_some() {
             advice.push(

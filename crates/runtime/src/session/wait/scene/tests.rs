@@ -19,6 +19,7 @@ fn scene(me: u8) -> Scene {
         resetter: Some(CREATOR),
         closed: false,
         has_owner: false,
+        has_end: true,
         slow: None,
     }
 }
@@ -49,7 +50,8 @@ fn a_member_gets_advice_when_the_creator_is_offline() {
     let wait = scene(2).explain(&absence(&[(1, Some(70))], 1, 1), at(95), at(130), 0, true);
     assert_eq!((wait.seconds, wait.mends_itself, wait.missing.as_slice()), (35, true, [CREATOR].as_slice()));
     assert!(wait.what.contains("for 1 min 00 s"), "{}", wait.what);
-    let phrases = ["resumes automatically", "online", "new invitation", "new plays-2 --from plays"];
+    let phrases =
+        ["resumes automatically", "online", "has ended", "new invitation", "new plays-2 --from plays"];
     for (line, phrase) in wait.advice.iter().zip(phrases) {
         assert!(line.contains(phrase), "{line}");
     }
