@@ -131,8 +131,15 @@ fn execute(prepared: &Prepared, has_plots: bool, as_json: bool) -> Result<(), Co
     }
     if let Some(out) = &prepared.out {
         let Prepared { name, about, text, .. } = prepared;
-        let run =
-            Run { name, about, scenario: text, regions: &plan.regions, summary: &summary, world: &world };
+        let run = Run {
+            name,
+            about,
+            is_of_sweep: false,
+            scenario: text,
+            regions: &plan.regions,
+            summary: &summary,
+            world: &world,
+        };
         run.save(plan, &prepared.model, out, &prepared.inputs, has_plots).map_err(CommandError::Failed)?;
         eprintln!("wrote the report to {}", out.join("report.html").display());
     }

@@ -19,7 +19,7 @@ mod events;
 pub(crate) mod folder;
 mod model;
 mod nothing_counted;
-mod page;
+pub(crate) mod page;
 mod series;
 mod split;
 
@@ -44,6 +44,8 @@ pub struct Run<'a> {
     pub name: &'a str,
     /// What it is about.
     pub about: &'a str,
+    /// Whether its folder is in that of a sweep, whose page it then links to.
+    pub is_of_sweep: bool,
     /// The scenario's text; empty if there is none.
     pub scenario: &'a str,
     /// Each peer's region; empty if none were specified.

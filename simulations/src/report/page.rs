@@ -1,22 +1,69 @@
 //! Builds `report.html`: a run's summary, plots, peers and scenario.
 
 use driftless_output::{Cell, Page};
+use driftless_protocol::basics::quantity::bytes;
 use serde_json::Value;
 
 use super::charts::Chart;
 use super::series::{Row, metric, rows};
-use super::{Run, metric_columns};
+use super::{Run, counted_unit, metric_columns};
 use crate::world::LossSource;
+
+/// The figures of a summary: a field, its label and its format. A label's "tokens" stands for what the session counts.
+pub(crate) type Figure<'a> = (&'a str, &'a str, fn(f64) -> String);
+
+pub(crate) const LOSS: Figure<'_> = ("validation_loss", "validation loss", |loss| format!("{loss:.3}"));
+pub(crate) const TO_TARGET: Figure<'_> = ("seconds_to_target", "time to target", seconds);
+pub(crate) const COUNTED: Figure<'_> = ("counted_share", "compute counted", percent);
+pub(crate) const FIGURES: [Figure<'_>; 8] = [
+    TO_TARGET,
+    LOSS,
+    ("validation_accuracy", "accuracy", percent),
+    COUNTED,
+    ("steps_per_contribution", "steps per update", |steps| format!("{steps:.1}")),
+    ("tokens", "tokens", |tokens| format!("{tokens:.0}")),
+    ("bytes_sent", "sent", |sent| bytes(sent as u64).replace(' ', "\u{a0}")),
+    ("seconds", "time", seconds),
+];
+
+fn seconds(seconds: f64) -> String {
+    format!("{seconds:.0}\u{a0}s")
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.1}%", 100.0 * share)
+}
+
+fn add_summary(page: &mut Page, run: &Run<'_>) {
+    let (summary, counted) = (run.summary, counted_unit(&run.world.charter().manifest));
+    let text = |field: &str| summary[field].as_str().map(Cell::new);
+    let target = summary["target_loss"].as_f64().map(|loss| match summary[TO_TARGET.0] {
+        Value::Null => Cell::new(format!("{loss}, which was not reached")),
+        _ => Cell::new(loss),
+    });
+    let figures =
+        FIGURES.map(|(field, label, format)| (label, summary[field].as_f64().map(format).map(Cell::new)));
+    let identical =
+        summary["replicas_identical"].as_bool().map(|all| Cell::new(if all { "yes" } else { "no" }));
+    let rows = [("error", text("error")), ("warning", text("warning")), ("target loss", target)]
+        .into_iter()
+        .chain(figures)
+        .chain([
+            ("replicas identical", identical),
+            ("seed", summary["seed"].as_u64().map(Cell::new)),
+            ("sweep", run.is_of_sweep.then(|| Cell::new("all runs").link("../index.html".into()))),
+        ]);
+    page.table(
+        [],
+        rows.filter_map(|(label, cell)| {
+            Some([Cell::new(label.replace("tokens", counted)).left(), cell?.left()])
+        }),
+    );
+}
 
 pub(super) fn page(run: &Run<'_>, charts: &[Chart]) -> String {
     let mut page = Page::new(run.name);
-    let fields = run.summary.as_object().into_iter().flatten();
-    let fields = fields.filter(|(key, value)| *key != "event" && !value.is_array() && !value.is_object());
-    let summary = fields.filter(|(_, value)| !value.is_null()).map(|(key, value)| {
-        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        [Cell::new(key).left(), Cell::new(value).left()]
-    });
-    page.paragraph(run.about).heading("Summary").table([], summary);
+    add_summary(page.paragraph(run.about).heading("Summary"), run);
     if run.world.loss_source() == LossSource::Assumed {
         page.paragraph(
             "No model was trained: all losses are read from the curve in the scenario's cost model.",

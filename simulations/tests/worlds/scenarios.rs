@@ -85,6 +85,7 @@ fn a_run_leaves_a_page_and_tables_that_agree_with_the_chain() {
     let run = Run {
         name: "a < b",
         about: "",
+        is_of_sweep: false,
         scenario: "name = 1",
         regions: &plan.regions,
         summary: &summary,

@@ -87,6 +87,30 @@ fn two_merged_shards_give_the_files_of_the_whole_sweep() {
 }
 
 #[test]
+fn a_report_begins_with_the_best_setting_and_does_not_plot_a_diverged_one() {
+    let folder = study();
+    let options = "--vary method=diloco --vary period=4 --vary seed=1 --vary target-loss=0.1";
+    // The first rate diverges, and the second leaves the model as it is.
+    sweep(folder.path(), &format!("--out s {options} --vary learning-rate=3,1e-9,0.01"), 0);
+    let read = |name: &str| std::fs::read_to_string(folder.path().join("s").join(name)).unwrap();
+    let page = read("index.html");
+    let (_, body) = page.split_once("</h1>\n<p>Best: ").unwrap();
+    let (answer, rest) = body.split_once("<table>").unwrap();
+    assert!(answer.contains("rate = 0.01, with the lowest validation loss"), "{answer}");
+    assert!(answer.contains("No setting reached the target loss"), "{answer}");
+    let (table, rest) = rest.split_once("</table>").unwrap();
+    assert!(["= 0.01", "= 1e-9", "= 3"].map(|rate| table.find(rate).unwrap()).is_sorted(), "{table}");
+    assert!(table.contains("\u{a0}kB") && rest.contains("learning-rate = 3</li></ul>"), "{page}");
+    // Chance is 5.545.
+    let figure = read("loss-time.svg");
+    assert!(figure.lines().filter_map(|line| line.parse::<f64>().ok()).all(|tick| tick < 6.0), "{figure}");
+    let run = read("0002/report.html");
+    for phrase in ["learning-rate = 0.01</h1>", "compute counted", "which was not reached", "index.html"] {
+        assert!(run.contains(phrase), "{phrase}");
+    }
+}
+
+#[test]
 fn adding_a_seed_repeats_no_finished_run() {
     let folder = study();
     std::fs::write(folder.path().join("in/study.toml"), STUDY.replace("seed = [1, 2]", "")).unwrap();

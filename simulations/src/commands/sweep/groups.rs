@@ -89,6 +89,10 @@ impl Group<'_> {
         Spread::of(self.runs.iter().map(|run| column(&run.summary, field)))
     }
 
+    pub(super) fn has_diverged(&self) -> bool {
+        self.runs.iter().any(|run| run.has_diverged())
+    }
+
     /// Two fields of the validations: the mean of `x`, and the spread of `y`.
     pub(super) fn curve(&self, x: &str, y: &str) -> Vec<(f64, Spread)> {
         mean_curve(&self.runs.iter().map(|run| run.curve()).collect::<Vec<_>>(), x, y)

@@ -1,5 +1,6 @@
-//! The report of a sweep: its figures as files, and a page with the figures, the results and links to the runs.
+//! The report of a sweep: its figures as files, and a page with its answer, the results, the figures and links to the runs.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use driftless_output::{Cell, Page};
@@ -11,6 +12,7 @@ use super::groups::{Group, Panel, Spread, panels};
 use super::marks::Mark;
 use super::result;
 use super::runs::Finished;
+use crate::report::page::{self, COUNTED, Figure, LOSS, TO_TARGET};
 use crate::report::{column, metric_columns};
 
 /// Each figure's file, its heading, and the fields of a validation on its x and y axes.
@@ -20,17 +22,6 @@ const FIGURES: [(&str, &str, &str, &str); 5] = [
     ("loss-tokens.svg", "Loss against tokens", "tokens", "loss"),
     ("loss-bytes.svg", "Loss against traffic", "bytes_sent", "loss"),
     ("tokens-time.svg", "Counted tokens against time", "seconds", "tokens"),
-];
-/// The columns of the table of results: a field of the summary, its heading, its unit and its decimals.
-const RESULTS: [(&str, &str, f64, usize); 8] = [
-    ("validation_loss", "validation loss", 1.0, 3),
-    ("validation_accuracy", "accuracy (%)", 0.01, 1),
-    ("seconds_to_target", "time to target (s)", 1.0, 0),
-    ("counted_share", "compute counted (%)", 0.01, 1),
-    ("steps_per_contribution", "steps per update", 1.0, 1),
-    ("tokens", "tokens", 1.0, 0),
-    ("bytes_sent", "sent (MB)", 1e6, 1),
-    ("seconds", "time (s)", 1.0, 0),
 ];
 /// The most faults that a panel marks with dashes, and that the page lists.
 const MAX_DASHES: usize = 300;
@@ -52,6 +43,10 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
     let is_assumed = runs.iter().any(|run| run.summary["loss_source"] == "assumed");
     let has_losses = !is_assumed && runs.iter().all(|run| run.point.settings["loss_unit"] == unit);
     let mut page = Page::new(&first.scenario.name);
+    let counted = if runs.iter().all(|run| run.point.unit == "samples") { "samples" } else { "tokens" };
+    let mut metrics = metric_columns(runs.iter().flat_map(Finished::curve));
+    metrics.retain(|name| !["metrics.loss", "metrics.accuracy"].contains(&name.as_str()));
+    add_results(&mut page, &panels, has_losses, &metrics, counted);
     page.paragraph(&first.scenario.about).paragraph(format!(
         "{} runs of driftless-sim {}. Curves and results are means over seeds; bands and ± are one standard deviation. \
          Failed runs are left out. Time is simulated time.",
@@ -66,7 +61,6 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
         page.paragraph("No loss is shown, because the runs measure it in different units. See sweep.csv.");
     }
     add_faults(&mut page, runs);
-    let counted = if runs.iter().all(|run| run.point.unit == "samples") { "samples" } else { "tokens" };
     let results = axes.iter().enumerate().map(|(at, axis)| {
         let plotted =
             result::plot(axes, runs, at, format!("final {}", unit_of("loss", 1.0, (unit, counted)).1));
@@ -91,8 +85,6 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
         let whole = svg(&plots)?;
         figures.push((file, Some(whole)));
     }
-    let mut metrics = metric_columns(runs.iter().flat_map(Finished::curve));
-    metrics.retain(|name| !["metrics.loss", "metrics.accuracy"].contains(&name.as_str()));
     for name in &metrics {
         let Some((frame, plots)) = plot(&panels, "seconds", name, (unit, counted)) else { continue };
         page.heading(format!("{name} against time"));
@@ -100,7 +92,6 @@ pub(super) fn report(axes: &[Axis], runs: &[Finished]) -> Result<Report, String>
             page.figure("", frame.svg(plot).map_err(|error| format!("cannot draw {name}: {error}"))?);
         }
     }
-    add_results(page.heading("Results"), &panels, has_losses, &metrics, counted);
     add_runs(page.heading("Runs"), axes, runs);
     page.heading("Scenario of the first run").preformatted(&first.text);
     Ok(Report { html: page.render(), figures })
@@ -124,7 +115,7 @@ fn unit_of(field: &str, largest: f64, (loss_unit, counted): (&str, &str)) -> (f6
 /// The panels of one figure, or `None` if no run has these fields.
 fn plot(panels: &[Panel<'_>], x: &str, y: &str, units: (&str, &str)) -> Option<(Frame, Vec<Plot>)> {
     let curve = |group: &Group<'_>| {
-        let mut curve = group.curve(x, y);
+        let mut curve = if y == "loss" && group.has_diverged() { Vec::new() } else { group.curve(x, y) };
         // The untrained model would take up most of the axis.
         if y != "tokens" && curve.len() > 2 && group.runs[0].curve()[0]["tokens"] == 0 {
             curve.remove(0);
@@ -196,44 +187,90 @@ fn add_faults(page: &mut Page, runs: &[Finished]) {
     page.list(listed.chain(more));
 }
 
+/// States the sweep's answer, and lists its settings from the best to the worst.
 fn add_results(page: &mut Page, panels: &[Panel<'_>], has_losses: bool, metrics: &[String], counted: &str) {
-    let groups =
-        || panels.iter().flat_map(|panel| panel.groups.iter().map(move |group| (&panel.title, group)));
-    let is_shown = |field: &str| {
-        let is_known = groups().flat_map(|(_, group)| &group.runs).any(|run| run.summary[field].is_number());
-        is_known && (has_losses || !["validation_loss", "seconds_to_target"].contains(&field))
+    let named =
+        |title: &str, name: &str| if title.is_empty() { name.into() } else { format!("{name}, {title}") };
+    let groups = panels
+        .iter()
+        .flat_map(|panel| panel.groups.iter().map(|group| (named(&panel.title, &group.name), group)));
+    let mut groups: Vec<(String, &Group<'_>)> = groups.collect();
+    let is_known = |field: &str| {
+        groups.iter().flat_map(|(_, group)| &group.runs).any(|run| run.summary[field].is_number())
     };
+    let has_target = has_losses && is_known("target_loss");
+    let mut columns: Vec<Figure<'_>> = page::FIGURES.to_vec();
+    columns.retain(|(field, ..)| is_known(field) && (has_losses || ![LOSS.0, TO_TARGET.0].contains(field)));
     let fields: Vec<String> = metrics.iter().map(|name| format!("validation_{name}")).collect();
-    let mut columns: Vec<(&str, &str, f64, usize)> = RESULTS.to_vec();
-    columns.retain(|(field, ..)| is_shown(field));
-    columns.extend(fields.iter().zip(metrics).map(|(field, name)| (field.as_str(), name.as_str(), 1.0, 4)));
-    let head = [Cell::new(""), Cell::new("runs")]
+    columns.extend(
+        fields
+            .iter()
+            .zip(metrics)
+            .map(|(field, name)| -> Figure<'_> { (field, name, |value| format!("{value:.4}")) }),
+    );
+
+    // Each criterion breaks the ties of those before it, and the first that any setting has is the answer.
+    let criteria = [(TO_TARGET, "shortest", 1.0), (LOSS, "lowest", 1.0), (COUNTED, "most", -1.0)];
+    let criteria = Vec::from_iter(
+        criteria.into_iter().filter(|(figure, ..)| columns.iter().any(|column| column.0 == figure.0)),
+    );
+    let costs = |group: &Group<'_>| {
+        Vec::from_iter(criteria.iter().map(|(figure, _, sign)| {
+            group.result(figure.0).map_or(f64::INFINITY, |result| sign * result.mean)
+        }))
+    };
+    groups.sort_by(|(_, a), (_, b)| costs(a).partial_cmp(&costs(b)).unwrap_or(Ordering::Equal));
+    let answer = criteria.iter().find_map(|(figure, extreme, _)| {
+        let ((best, group), label) =
+            (groups.first().filter(|(_, group)| group.result(figure.0).is_some())?, figure.1);
+        let next = groups
+            .get(1)
+            .map(|(name, group)| format!(" The next is {name} ({}).", result_text(group, figure)));
+        Some(format!(
+            "Best: {best}, with the {extreme} {label} ({}).{}",
+            result_text(group, figure),
+            next.unwrap_or_default()
+        ))
+    });
+    page.paragraph(answer.as_deref().unwrap_or("No setting has a result."));
+    if has_target && groups.iter().all(|(_, group)| group.result(TO_TARGET.0).is_none()) {
+        page.paragraph("No setting reached the target loss in all its runs.");
+    }
+
+    let head = [""]
         .into_iter()
-        .chain(columns.iter().map(|column| Cell::new(if column.0 == "tokens" { counted } else { column.1 })));
-    let row = |(title, group): (&String, &Group<'_>)| {
-        let name = if title.is_empty() { group.name.clone() } else { format!("{}, {title}", group.name) };
+        .chain(columns.iter().map(|column| if column.0 == "tokens" { counted } else { column.1 }))
+        .chain(["runs"]);
+    let row = |(rank, (name, group)): (usize, &(String, &Group<'_>))| {
         let count = group.runs.len();
         let runs = if group.failed == 0 {
             count.to_string()
         } else {
             format!("{count} of {}", count + group.failed)
         };
-        let results = columns.iter().map(|&(field, _, unit, decimals)| match group.result(field) {
-            Some(Spread { mean, .. }) if count == 1 => format!("{:.decimals$}", mean / unit),
-            Some(Spread { mean, deviation }) => {
-                format!("{:.decimals$}\u{a0}±\u{a0}{:.decimals$}", mean / unit, deviation / unit)
-            }
-            None => format!(
-                "in {} of {count} runs",
-                group.runs.iter().filter(|run| column(&run.summary, field).is_number()).count()
-            ),
-        });
-        [Cell::new(name).header().left(), Cell::new(runs)]
-            .into_iter()
-            .chain(results.map(Cell::new))
-            .collect::<Vec<_>>()
+        let results = columns.iter().map(|figure| result_text(group, figure)).chain([runs]).map(Cell::new);
+        let cells = [Cell::new(name).header().left()].into_iter().chain(results);
+        Vec::from_iter(cells.map(|cell| if rank == 0 && answer.is_some() { cell.shade(0.2) } else { cell }))
     };
-    page.table(head, groups().map(row));
+    page.table(head.map(Cell::new), groups.iter().enumerate().map(row));
+    let diverged =
+        Vec::from_iter(groups.iter().filter(|(_, group)| group.has_diverged()).map(|(name, _)| name));
+    if has_losses && !diverged.is_empty() {
+        page.paragraph("These settings diverged, and are left out of the plots of the loss:").list(diverged);
+    }
+}
+
+/// The mean and the spread of a figure, or else the number of runs that have it.
+fn result_text(group: &Group<'_>, (field, _, format): &Figure<'_>) -> String {
+    let count = group.runs.len();
+    match group.result(field) {
+        Some(Spread { mean, .. }) if count == 1 => format(mean),
+        Some(Spread { mean, deviation }) => format!("{}\u{a0}±\u{a0}{}", format(mean), format(deviation)),
+        None => format!(
+            "in {} of {count} runs",
+            group.runs.iter().filter(|run| column(&run.summary, field).is_number()).count()
+        ),
+    }
 }
 
 fn add_runs(page: &mut Page, axes: &[Axis], runs: &[Finished]) {

@@ -1,5 +1,7 @@
 //! The figures of a sweep's final validation loss against the values of each field that it varies.
 
+use serde_json::Value;
+
 use super::figure::{Frame, Plot};
 use super::grid::Axis;
 use super::groups::{Group, Panel, Spread, panels};
@@ -17,7 +19,9 @@ pub(super) fn plot(axes: &[Axis], runs: &[Finished], at: usize, label: String) -
     let curve = |group: &Group<'_>| {
         let point = |(place, value): (usize, &String)| {
             let runs = group.runs.iter().filter(|run| run.point.values[at] == *value);
-            Some((place as f64, Spread::of(runs.map(|run| &run.summary["validation_loss"]))?))
+            let losses = runs
+                .map(|run| if run.has_diverged() { &Value::Null } else { &run.summary["validation_loss"] });
+            Some((place as f64, Spread::of(losses)?))
         };
         axis.values.iter().enumerate().filter_map(point).collect()
     };

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use driftless_external_trainer::metrics::is_spike;
 use driftless_output::Inputs;
 use driftless_protocol::basics::time::Time;
 use serde_json::Value;
@@ -28,6 +29,8 @@ pub(super) struct Point {
     /// The run's number, which also names its folder.
     pub name: String,
     pub values: Vec<String>,
+    /// Those values with their fields.
+    label: String,
     pub text: String,
     pub scenario: Scenario,
     pub settings: Settings,
@@ -47,6 +50,12 @@ pub(super) struct Finished {
 impl Finished {
     pub(super) fn has_failed(&self) -> bool {
         !self.summary["error"].is_null()
+    }
+
+    /// Whether the loss was ever far above the first one. In a plot, it would flatten all other curves.
+    pub(super) fn has_diverged(&self) -> bool {
+        let mut losses = self.curve().iter().filter_map(|point| point["loss"].as_f64());
+        losses.next().is_some_and(|first| losses.any(|loss| is_spike(first, loss)))
     }
 
     /// The validations of the run, in order of time.
@@ -86,6 +95,7 @@ impl Point {
                 inputs,
                 folder: out.join(&name),
                 name,
+                label: label(grid.axes.iter().zip(&values)),
                 values,
                 text,
                 scenario,
@@ -163,8 +173,9 @@ impl Point {
         let mut world = plan.world().map_err(|error| error.to_string())?;
         let (summary, _) = simulate(&mut world, &self.scenario.timing(), &mut |_| {});
         let run = Run {
-            name,
+            name: &format!("{name}: {}", self.label),
             about,
+            is_of_sweep: true,
             scenario: &self.text,
             regions: &plan.regions,
             summary: &summary,
