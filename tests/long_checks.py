@@ -103,13 +103,13 @@ def speedup_estimates() -> Findings:
     for size, model, speed, tokens in (("124M", "gpt:gpt2", 50_000, "10G"), ("1B", "gpt:20-16-2048-1024", 5000, "20G")):
         for peers in (4, 16, 64):
             job = f"--model={model} --tokens-per-second={speed} --tokens={tokens} --peers={peers}"
-            chosen = results(f"driftless plan --latency=50 {job}")[-1]["default"]
+            chosen = results(f"driftless plan --latency=50 {job}")[0]
             yield Figure(f"{size} {peers}", chosen["worth"])
             yield Figure(f"{size} {peers} fast", chosen["worth_with_fast_voters"] or chosen["worth"])
 
 
 def planner() -> Findings:
-    plan = results("driftless plan --model gpt:tiny --method tern-loco --peers 4")[0]
+    plan = results("driftless plan --model gpt:tiny --peers 4 --period 5 --batch 12 --codec ternary-336")[0]
     sent = 4 * plan["roles"]["voter"]["to_budget"]["sent"] / plan["tokens"]
     yield from within("bytes per token", sent, 55, 57)
 

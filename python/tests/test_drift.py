@@ -186,6 +186,7 @@ def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(fold
     ("flags", "period", "is_corrected"),
     [
         ("", 5, True),
+        ("--method=streaming-diloco", 5, True),
         ("--secure-aggregation", 5, True),
         ("--no-drift-correction", 5, False),
         ("--peer-up=10kbit", 25, True),

@@ -64,10 +64,10 @@ enum Command {
     Record(commands::record::Arguments),
     /// Recompute every contribution and every state of a real session
     #[command(
-        after_help = "Examples:\n  driftless demo --dir D && driftless-sim replay D\n  driftless-sim replay \
+        after_help = "Examples:\n  driftless demo --method diloco --dir D && driftless-sim replay D\n  driftless-sim replay \
              D/peer-1 --threads 2 --certificates late\n\nReports the first contribution or digest that \
              differs. Contributions are bit-identical only on the same type of machine. The chain records \
-             enough to recompute them only if max_overrun is strict, as in a demo, and every slot counts \
+             enough to recompute them only if max_overrun is strict, as with diloco, and every slot counts \
              all selected peers."
     )]
     Replay(commands::replay::Arguments),

@@ -247,8 +247,7 @@ fn plan_says_when_one_machine_or_lora_is_the_better_choice() {
 #[test]
 fn options_of_a_pretrained_model_are_refused_with_a_built_in_one() {
     for option in ["--lora=8", "--context=8", "--base-bits=4"] {
-        let outcome = run(["plan", "--model", "gpt:tiny", option]);
-        assert!(outcome.code == Some(2) && outcome.stderr.contains("cannot be used with"), "{outcome:?}");
+        run(["plan", "--model", "gpt:tiny", option]).refused(2, &["required arguments", "--from"]);
     }
 }
 
@@ -256,7 +255,7 @@ fn options_of_a_pretrained_model_are_refused_with_a_built_in_one() {
 fn misfit(plan: &[&str]) -> String {
     let outcome = run(plan);
     assert_eq!(outcome.code, Some(1), "{outcome:?}");
-    assert!(!outcome.stdout.contains("chooses"), "{outcome:?}");
+    assert!(!outcome.stdout.contains("times as soon"), "{outcome:?}");
     outcome.stderr
 }
 

@@ -48,8 +48,8 @@ fn four_processes_end_with_the_same_bits_at_every_height() {
     // The folders and the invitation are kept, and any replica evaluates to the same.
     Invitation::from_text(&std::fs::read_to_string(dir.join("invitation")).unwrap()).unwrap();
     let loss = summary["validation_loss"].as_f64().unwrap();
-    // Chance is 5.545, and the frequencies of this text's bytes give 3.279. Sixteen steps per peer come close to that.
-    assert!((3.2..3.6).contains(&loss), "{loss}");
+    // Chance is 5.545, and the frequencies of this text's bytes give 3.279. The model must do clearly better.
+    assert!((2.4..2.8).contains(&loss), "{loss}");
     let evaluated = run(["eval", "--json", "--dir", text(&dir.join("peer-3"))]).object();
     assert_eq!((evaluated["loss"].as_f64(), &evaluated["digest"]), (Some(loss), &peers[0]["digest"]));
     let sample = |seed| {

@@ -30,15 +30,10 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
 }
 
 #[test]
-fn a_method_that_cannot_be_used_hides_no_other() {
-    // EF21 would keep 256 gradient estimates of a billion parameters.
-    let outcome =
-        run("plan --model gpt:20-16-2048-1024 --steps-per-second 0.5 --peers 256 --voter-down 1Gbit"
-            .split(' '));
-    assert!(outcome.stderr.contains("ef21 cannot be used"), "{outcome:?}");
-    let said = outcome.done();
-    assert!(
-        said.contains("chooses tern-loco with") && said.contains("aggregation encoded-mean-ternary"),
-        "{said}"
-    );
+fn a_billion_parameters_on_256_peers_get_an_encoded_mean_and_cannot_use_ef21() {
+    let plan = "plan --model gpt:20-16-2048-1024 --steps-per-second 0.5 --peers 256 --voter-down 1Gbit";
+    let said = run(plan.split(' ')).done();
+    assert!(said.contains("tern-loco,") && said.contains("aggregation encoded-mean-ternary"), "{said}");
+    // EF21 would keep 256 gradient estimates.
+    run(plan.split(' ').chain(["--method", "ef21"])).refused(2, &[]);
 }

@@ -14,6 +14,7 @@ fn a_fifth_process_is_counted_and_ends_with_the_same_digest() {
         text(&data),
         "--model",
         "gpt:4-4-64-64",
+        "--method=tern-loco-thin",
         "--period",
         "4",
         "--tokens",

@@ -162,6 +162,7 @@ const SAMPLES: &[&str] = &[
     "--voter-down 3Mbit",
     "--steps-per-second 3",
     "--tokens-per-second 3000",
+    "--latency 300",
     "--spread 3",
     "--committee sole-voter",
     "--max-voters 5",

@@ -1,26 +1,18 @@
-//! `plan` compares methods and reports what does not fit; `new` refuses such sessions by the same estimate.
-
-use serde_json::Value;
+//! `plan` describes one session and reports what does not fit; `new` refuses such sessions by the same estimate.
 
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
-fn objects(stdout: &str) -> Vec<Value> {
-    stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
 #[test]
-fn every_method_is_planned_and_one_is_recommended() {
-    let arguments = ["plan", "--model", "gpt:small", "--peers", "8", "--steps-per-second", "4"];
-    let said = run(arguments).done();
-    assert!(
-        said.contains("Best preset, if you pass --method: tern-loco.") && said.contains("sparse-loco"),
-        "{said}"
-    );
-    let said = objects(&run(arguments.into_iter().chain(["--json"])).done());
-    let (recommended, plans) = said.split_last().unwrap();
-    assert_eq!((&recommended["event"], &recommended["method"]), (&"recommended".into(), &"tern-loco".into()));
-    assert!(plans.len() >= 3 && plans.iter().all(|plan| plan["event"] == "plan" && plan["fits"] == true));
-    for plan in plans {
+fn one_session_is_described_at_one_speed() {
+    let arguments = "plan --model gpt:small --peers 8 --voters 8 --aggregation mean --steps-per-second 4 --batch 8 --tokens 1G";
+    let said = run(arguments.split(' ')).done();
+    // A step has 8 samples of 256 tokens.
+    for phrase in ["method    tern-loco,", "4.00 steps per second", "at 8192 tokens per second each"] {
+        assert!(said.contains(phrase), "{phrase}: {said}");
+    }
+    for method in ["tern-loco", "streaming-diloco", "sparse-loco", "co2", "spsa"] {
+        let plan = run(arguments.split(' ').chain(["--json", "--method", method])).object();
+        assert!(plan["method"] == method && plan["fits"] == true, "{plan}");
         let blobs: Vec<f64> =
             plan["blobs"].as_array().unwrap().iter().map(|blob| blob.as_f64().unwrap()).collect();
         let received = plan["roles"]["voter"]["per_slot"]["blobs_received"].as_f64().unwrap();

@@ -94,7 +94,7 @@ fn same_bits(method: MethodName) {
     recorded_as_a_scenario(&session, &manifest);
 }
 
-/// The demo's configuration, except that slots wait for all peers however busy the machine is. The chain does
+/// A session whose peers do not train ahead, and whose slots wait for all peers however busy the machine is. The chain does
 /// not record when an omitted peer learned of its omission.
 fn create(method: MethodName, dir: &Path, data: &Path) -> Manifest {
     let identity =
@@ -107,14 +107,15 @@ fn create(method: MethodName, dir: &Path, data: &Path) -> Manifest {
         method: Some(method),
         period: Some(PERIOD),
         batch: Some(BATCH),
-        strict: true,
         budget_tokens: Some(stop_at),
         ..Overrides::default()
     };
+    let mut preset = overrides.apply(Manifest::preset(SMALL).unwrap()).unwrap();
+    preset.method.set_strict();
     let terms = SessionConfig {
         pacing: Pacing::Uniform,
         name: "real and simulated".into(),
-        preset: overrides.apply(Manifest::preset(SMALL).unwrap()).unwrap(),
+        preset,
         data: vec![data.to_owned()],
         tokenizer: None,
         parameters: None,

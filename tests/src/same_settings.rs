@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use driftless_compute::TINY_SHAKESPEARE;
-use driftless_protocol::agreed::manifest::{Manifest, Optimizer};
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer, SignedManifest};
 use driftless_protocol::method::MethodName;
 use driftless_protocol::method::fedcompass::LeastSteps;
 use driftless_sim::random::Random;
@@ -71,43 +71,46 @@ fn settings(manifest: &Manifest) -> Value {
     fields
 }
 
-/// Each kind of source: its flags, its fields in a scenario, its dataset, and whether that is private.
-const SOURCES: [(&str, &str, &str, bool); 9] = [
-    ("--model gpt:4-2-32-32", "model = 'gpt:4-2-32-32'", "a.txt", false),
-    ("--model llama:tiny --period 9", "model = 'llama:tiny'\nperiod = 9", "a.txt", false),
-    ("--from ./model --context 16", "from = 'model'\ncontext = 16", "a.txt", false),
-    ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4", "a.txt", false),
-    ("--model gpt:2-2-32-32", "model = 'gpt:2-2-32-32'", "a.txt", true),
-    ("--from ./model --context 16 --lora 4", "from = 'model'\ncontext = 16\nlora = 4", "a.txt", true),
-    ("--model mlp", "model = 'mlp'", "a.csv", false),
-    ("--model mlp", "model = 'mlp'", "a.csv", true),
-    ("--model linear", "model = 'linear'", "few.csv", true),
+/// Each kind of source: its flags, its fields in a scenario, its dataset, whether that is private, and its default method.
+const SOURCES: [(&str, &str, &str, bool, &str); 9] = [
+    ("--model gpt:4-2-32-32", "model = 'gpt:4-2-32-32'", "a.txt", false, "tern-loco"),
+    ("--model llama:tiny --period 9", "model = 'llama:tiny'\nperiod = 9", "a.txt", false, "tern-loco"),
+    ("--from ./model --context 16", "from = 'model'\ncontext = 16", "a.txt", false, "tern-loco"),
+    (
+        "--from ./model --context 16 --lora 4",
+        "from = 'model'\ncontext = 16\nlora = 4",
+        "a.txt",
+        false,
+        "tern-loco",
+    ),
+    ("--model gpt:2-2-32-32", "model = 'gpt:2-2-32-32'", "a.txt", true, "muloco"),
+    (
+        "--from ./model --context 16 --lora 4",
+        "from = 'model'\ncontext = 16\nlora = 4",
+        "a.txt",
+        true,
+        "streaming-diloco",
+    ),
+    ("--model mlp", "model = 'mlp'", "a.csv", false, "muloco"),
+    ("--model mlp", "model = 'mlp'", "a.csv", true, "fedadam"),
+    ("--model linear", "model = 'linear'", "few.csv", true, "fedavg"),
 ];
 
 /// Checks that `plan` with these flags reports the settings of a manifest.
 fn assert_planned(folder: &TempDir, flags: &str, new: &Manifest) {
-    let outcome = run(folder, &format!("--json plan {flags}"));
-    let lines: Vec<Value> = outcome.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let plan: Value =
+        run(folder, &format!("--json plan {flags}")).stdout.lines().next().unwrap().parse().unwrap();
     let (method, aggregation) = (&new.method, new.combine.to_string());
-    if flags.contains("--method") {
-        let planned = ["streams", "codec", "aggregation"].map(|name| &lines[0][name]);
-        assert_eq!(json!(planned), json!([method.fragments(), method.encoding(), aggregation]), "{flags}");
-        // Rounds that are set by time have more steps if their exchanges take longer.
-        let (steps, period) = (lines[0]["steps"].as_u64().unwrap(), u64::from(method.period()));
-        assert!(steps == period || new.features().growing_leases, "{flags}: {steps} and {period}");
-    } else {
-        let planned = ["batch", "period", "fragments", "codec", "aggregation"]
-            .map(|name| &lines[lines.len() - 1]["default"][name]);
-        let created =
-            json!([new.training.batch, method.period(), method.fragments(), method.encoding(), aggregation]);
-        assert_eq!(json!(planned), created, "{flags}");
-    }
+    let created =
+        json!([new.training.batch, method.period(), method.fragments(), method.encoding(), aggregation]);
+    let planned = ["batch", "period", "streams", "codec", "aggregation"].map(|name| &plan[name]);
+    assert_eq!(json!(planned), created, "{flags}");
 }
 
 #[test]
 fn all_three_give_the_same_settings_for_every_method_and_source() {
     let (folder, mut random) = (inputs(), Random::new(1, "forecasts"));
-    for (index, (source, fields, data, is_private)) in SOURCES.into_iter().enumerate() {
+    for (index, (source, fields, data, is_private, default)) in SOURCES.into_iter().enumerate() {
         // A named method has a forecast with every second source. The largest model would only take time.
         let named =
             MethodName::ALL.into_iter().zip(index..).filter(|(name, _)| is_private || !name.is_for_sites());
@@ -129,6 +132,8 @@ fn all_three_give_the_same_settings_for_every_method_and_source() {
             );
             let (new, _) = printed(&folder, &format!("{flags} --data {data} --stop-at {tokens}"));
 
+            // In a scenario, the name of the default method means its bare preset.
+            let method = if method == default { "auto" } else { method };
             let peer = format!("tokens-per-second = {speed}.0\nup = '{up}Mbit'\ndown = '100Mbit'");
             let scenario = format!(
                 "name = 'x'\n{fields}\ndata = '{data}'\nmethod = '{method}'\ntokens = {tokens}\nreal-costs = true\n\
@@ -143,14 +148,33 @@ fn all_three_give_the_same_settings_for_every_method_and_source() {
             assert_eq!(settings(&simulated.setup.manifest), settings(&new), "{flags}");
 
             if data == "a.txt" && !is_private {
-                assert_planned(
-                    &folder,
-                    &format!("{} --tokens {tokens}", flags.replace("--peer-up", "--up")),
-                    &new,
-                );
+                assert_planned(&folder, &format!("{flags} --tokens {tokens}"), &new);
+            } else if method == "auto" {
+                assert_planned(&folder, &format!("{flags} --data {data} --stop-at {tokens}"), &new);
             }
         }
     }
+}
+
+#[test]
+fn a_demo_runs_the_session_of_new() {
+    let (folder, flags) = (inputs(), "--model gpt:2-2-16-16 --peers 1 --seed 1");
+    run(&folder, &format!("demo --data a.txt {flags} --tokens 2000")).done();
+    let demo =
+        SignedManifest::from_bytes(&std::fs::read(folder.path().join("node/manifest")).unwrap()).unwrap();
+    let voter = demo.manifest().committee.initial_seats()[0];
+    let (new, _) = created(&folder, &format!("{flags} --stop-at 2000 --committee named:{voter}"));
+    assert_eq!(settings(demo.manifest()), settings(&Manifest { nonce: demo.manifest().nonce, ..new }));
+}
+
+#[test]
+fn the_outer_step_can_be_given_for_every_model() {
+    let (folder, outer) = (inputs(), "--outer-learning-rate 0.5 --outer-momentum 0.25");
+    for task in ["a.txt", "a.txt --from model --private", "a.txt --method diloco", "a.csv --private"] {
+        let (mut manifest, _) = printed(&folder, &format!("--data {task} {outer}"));
+        assert_eq!(manifest.method.nesterov_mut(), Some((&mut 0.5, &mut 0.25)), "{task}");
+    }
+    run(&folder, &format!("new x --data a.txt --method tern-loco {outer}")).refused(2, &["apply only to"]);
 }
 
 /// Checks that the learning rate, batch size, codec and aggregation that `new` chooses change nothing as flags.

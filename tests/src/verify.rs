@@ -16,14 +16,23 @@ const FLIPS: usize = 240;
 fn a_demo_verifies_and_every_flipped_byte_is_found() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
-    let arguments =
-        ["demo", "--peers", "2", "--data", text(&data), "--model", SMALL, "--period", "2", "--slots", "12"];
+    let arguments = [
+        "demo",
+        "--peers",
+        "2",
+        "--data",
+        text(&data),
+        "--model",
+        SMALL,
+        "--period",
+        "2",
+        "--tokens=36864",
+        "--method=tern-loco-thin",
+    ];
     let mut demo = Running::start(arguments.into_iter().chain(["--dir", text(&dir)]));
     assert_eq!(demo.wait(), Some(0));
     let summary = demo.said.last().unwrap();
 
-    let blocks = demo.events("block").filter(|block| block["peer"] == 0);
-    assert_eq!(blocks.map(|block| block["closed"].as_array().unwrap().len()).sum::<usize>(), 12, "--slots");
     all_states_are_recomputed(&dir, summary);
     history_lists_what_was_counted(&dir, &demo);
     every_flip_is_found(&session_of(&dir.join("peer-1")));

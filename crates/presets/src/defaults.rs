@@ -15,6 +15,7 @@ pub fn method_for(model: &Model, requested: &Overrides, is_pretrained: bool, is_
         None if is_pretrained => tuning::METHOD,
         // Sites may add differential privacy noise, which does not work with error feedback.
         None if is_private || requested.codec.is_some() || requested.combine.is_some() => MethodName::DEFAULT,
+        None if requested.has_outer_step() => MethodName::DEFAULT,
         None => MethodName::best_for(model),
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use driftless_protocol::method::{Combine, Method, MethodName};
+use driftless_protocol::method::{Combine, MethodName};
 
 use crate::TermsError;
 use crate::presets::Overrides;
@@ -52,19 +52,16 @@ impl NamedMethod {
         let exact = Overrides { combine: given.combine.or(Some(Combine::Mean)), ..given };
         match (self, given.period) {
             (NamedMethod::Preset(_), _) => Ok(given),
-            (NamedMethod::DiLoCo, _) => Ok(exact),
+            (NamedMethod::DiLoCo, _) => Ok(Overrides {
+                outer_learning_rate: given.outer_learning_rate.or(Some(DILOCO.0)),
+                outer_momentum: given.outer_momentum.or(Some(DILOCO.1)),
+                ..exact
+            }),
             (NamedMethod::Synchronous, None | Some(1)) => Ok(Overrides { period: Some(1), ..exact }),
             (NamedMethod::Synchronous, Some(_)) => Err(TermsError::Unused {
                 option: "--period",
                 reason: "does not apply to synchronous, which averages after every step; leave it out",
             }),
-        }
-    }
-
-    /// Completes the preset's method, once the overrides are applied.
-    pub fn set_outer_step(self, method: &mut Method) {
-        if let (NamedMethod::DiLoCo, Some((eta, mu))) = (self, method.nesterov_mut()) {
-            (*eta, *mu) = DILOCO;
         }
     }
 }

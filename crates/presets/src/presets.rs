@@ -20,8 +20,10 @@ pub struct Overrides {
     pub period: Option<u32>,
     /// The codec.
     pub codec: Option<Codec>,
-    /// Peers do not train ahead while waiting for a certificate.
-    pub strict: bool,
+    /// The learning rate of the outer Nesterov step.
+    pub outer_learning_rate: Option<f32>,
+    /// Its momentum.
+    pub outer_momentum: Option<f32>,
     /// The peak learning rate.
     pub learning_rate: Option<f32>,
     /// Batch size.
@@ -63,9 +65,7 @@ impl Overrides {
             *least = (*least).min(*most_steps);
         }
         self.codec.into_iter().for_each(|codec| method.set_codec(codec));
-        if self.strict {
-            method.set_strict();
-        }
+        self.set_outer_step(method)?;
         if let Method::Ef21(method) = method {
             method.gamma = self.gamma.unwrap_or(method.gamma);
             let members = self.members.map_or(0, |members| u16::try_from(members).unwrap_or(u16::MAX));
@@ -79,6 +79,22 @@ impl Overrides {
         training.batch = self.batch.unwrap_or(training.batch);
         training.budget_tokens = self.budget_tokens.unwrap_or(training.budget_tokens);
         Ok(preset)
+    }
+
+    /// Whether a Nesterov step was asked for, which rules out the defaults that have none.
+    pub fn has_outer_step(&self) -> bool {
+        self.outer_learning_rate.or(self.outer_momentum).is_some()
+    }
+
+    /// Sets the outer learning rate and momentum that were given. It fails if the method has no Nesterov step.
+    pub fn set_outer_step(&self, method: &mut Method) -> Result<(), TermsError> {
+        if let Some((eta, mu)) = method.nesterov_mut() {
+            (*eta, *mu) = (self.outer_learning_rate.unwrap_or(*eta), self.outer_momentum.unwrap_or(*mu));
+        } else if self.has_outer_step() {
+            let reason = "apply only to streaming-diloco, muloco, diloco and fedavg";
+            return Err(TermsError::Unused { option: "--outer-learning-rate and --outer-momentum", reason });
+        }
+        Ok(())
     }
 
     /// The preset with the optimizer that FedProx and FedHyper need.

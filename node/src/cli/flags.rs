@@ -287,7 +287,7 @@ pub(super) fn base_bits() -> impl TypedValueParser<Value = Quantization> {
         .map(|bits| if bits == "8" { Quantization::Int8 } else { Quantization::Nf4 })
 }
 
-// The flags of `plan` and `bench` that `new` has too. Each names its conflict with --model, because clap waives a
+// The flags of `bench` that `new` has too. Each names its conflict with --model, because clap waives a
 // requirement for an argument that conflicts with one that was given.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct PretrainedFlags {
@@ -305,9 +305,9 @@ pub(crate) struct PretrainedFlags {
 
 impl PretrainedFlags {
     /// The model of `--from`, if that was given.
-    pub(super) fn model(&self, quantization: Option<Quantization>) -> Option<Pretrained> {
+    pub(super) fn model(&self) -> Option<Pretrained> {
         let PretrainedFlags { from, context, lora } = self.clone();
-        Some(Pretrained { folder: from?, context, lora, quantization, ..Pretrained::default() })
+        Some(Pretrained { folder: from?, context, lora, ..Pretrained::default() })
     }
 }
 

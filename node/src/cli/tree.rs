@@ -192,7 +192,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
                 Some(session) => plan::created::run(&session, output),
                 None => join::preview(argument, dir()?, output).await,
             },
-            None => plan::run(options, &hub(), output).await,
+            None => plan::run(options, dir()?, &hub(), output).await,
         },
         Command::Bench(options) => bench::run(options, &hub(), output).await,
         Command::Devices => devices::run(output),

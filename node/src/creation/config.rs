@@ -132,14 +132,6 @@ pub fn complete(
     Draft::new(manifest, imported, files)?.sign(creator)
 }
 
-/// The number of tokens that `slots` closed slots count, all streams together.
-pub(crate) fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
-    let rounds = slots.div_ceil(u64::from(preset.method.fragments()));
-    let steps = rounds.saturating_mul(u64::from(preset.method.period()));
-    let per_step = u64::from(preset.training.batch) * u64::from(preset.model.context());
-    steps.saturating_mul(per_step).saturating_mul(peers).max(1)
-}
-
 /// The named model's shape as the engine has it; for benchmarks.
 pub(crate) fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> {
     Ok(shape_of(&Model::named(name)?))
@@ -211,12 +203,5 @@ mod tests {
         std::fs::write(&path, "short").unwrap();
         assert!(error(&path).contains("text.txt: too short"));
         assert!(matches!(create(&config(Vec::new()), &Signer::from_seed([1; 32])), Err(TermsError::NoData)));
-    }
-
-    #[test]
-    fn slots_are_counted_over_all_streams() {
-        let preset = Manifest::preset("gpt:small").unwrap();
-        // 40 slots of 2 streams: 20 rounds of 30 steps of 8 x 256 tokens by 4 peers.
-        assert_eq!(tokens_of_slots(&preset, 4, 40), 20 * 30 * 8 * 256 * 4);
     }
 }

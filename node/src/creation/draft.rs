@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use driftless_compute::Data;
 use driftless_presets::TermsError;
+use driftless_presets::settings::Settings;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Manifest, Origin, SignedManifest};
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::planner::Circumstances;
 
 use super::config::NewSession;
 use super::listing::list_file;
@@ -21,8 +21,8 @@ pub(super) struct Draft {
     pub manifest: Manifest,
     /// Whether its end is only the default, and was not asked for.
     pub has_default_end: bool,
-    /// The expected peers with their speed at its batch size, if its settings were decided for them.
-    pub around: Option<Circumstances>,
+    /// The estimates for the expected peers, if a built-in model's settings were decided for them.
+    pub settings: Option<Settings>,
     /// The bytes of memory for a table, which the planner does not know of.
     pub dataset_memory: u64,
     /// The creator's private table, as it will be trained on.
@@ -56,7 +56,7 @@ impl Draft {
         Ok(Draft {
             manifest,
             has_default_end: false,
-            around: None,
+            settings: None,
             dataset_memory: 0,
             own_rows: None,
             outlook: Outlook::default(),

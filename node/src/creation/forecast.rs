@@ -1,12 +1,11 @@
 //! Tells the creator of a session what to expect of it.
 
 use driftless_presets::settings::{Settings, decide, default_tokens};
-use driftless_protocol::agreed::manifest::EXTENSIBLE_RULES;
-use driftless_protocol::agreed::manifest::{Admission, Data, DataFile, Manifest};
+use driftless_protocol::agreed::manifest::{Data, DataFile, Manifest, Preset};
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::planner::{Circumstances, Line, plan};
 
-use super::config::{Overrides, deadline_for, preset_of};
+use super::config::{Overrides, preset_of};
 use super::fine_tuning::FineTuning;
 use super::request::{Request, for_estimates};
 use super::source::Source;
@@ -25,45 +24,36 @@ const MANY_PASSES: f64 = 16.0;
 const CLEAR_GAIN: f64 = 1.15;
 const ONE_MACHINE: &str = ". One machine is the better choice for this job";
 
-/// The valid preset with these `overrides` for the request's model, or for the `tuned` one.
-pub(crate) fn draft(
-    request: &Request,
-    tuned: Option<FineTuning>,
-    overrides: Overrides,
-) -> Result<Manifest, CommandError> {
-    let named = |model| Overrides { method: overrides.method.or(Some(request.method(&model))), ..overrides };
-    let mut draft = match (tuned, &request.source) {
-        (Some(tuned), _) => tuned.draft(named(preset_of(&tuned.shape.into())?.model))?,
-        (None, Source::Untrained(model)) => {
-            for_estimates(named(model.preset.model).apply(model.preset.clone())?)
-        }
-        _ => return Err(CommandError::Usage("only a model can be planned".into())),
-    };
-    (draft.name, draft.stop_at) = (request.name.clone(), Some(draft.training.budget_tokens));
-    draft.combine = overrides.combine.unwrap_or_default();
-    draft.deadline = deadline_for(overrides.method, draft.deadline);
-    draft.rules = EXTENSIBLE_RULES;
-    draft.check().map_err(|error| CommandError::Usage(error.to_string()))?;
-    Ok(draft)
-}
-
-/// What `new` decides for that draft, if its dataset is large enough.
+/// What `new` decides with these `overrides` for the request's model, or for the `tuned` one, if its dataset is large enough.
 pub(crate) fn settings(
     request: &Request,
     tuned: Option<FineTuning>,
     overrides: Overrides,
 ) -> Result<Settings, CommandError> {
+    let named = |model| Overrides { method: Some(request.method(&model)), ..overrides };
+    let Manifest { model, method, mut training, mut data, tokenizer, origin, .. } =
+        match (tuned, &request.source) {
+            (Some(tuned), _) => tuned.draft(named(preset_of(&tuned.shape.into())?.model))?,
+            (None, Source::Untrained(model)) => {
+                for_estimates(named(model.preset.model).apply(model.preset.clone())?)
+            }
+            _ => return Err(CommandError::Usage("only a model can be planned".into())),
+        };
+    if !request.sites.are_private {
+        let file = DataFile { name: "dataset".into(), length: 1, root: Default::default() };
+        data = Data::Public { files: vec![file], samples_per_epoch: 1 };
+        if tuned.is_none() && model.is_of_texts() && overrides.budget_tokens.is_none() {
+            training.budget_tokens = default_tokens(&model, None);
+        }
+    }
+    let stop_at = request.stop_at.or((!request.is_forever).then_some(training.budget_tokens));
+    let config = request.config(Preset { model, method, training }, Default::default())?;
+    let draft =
+        Manifest { tokenizer, origin, stop_at, ..config.draft(data, Default::default(), [0; 32])?.manifest };
+    draft.check().map_err(|error| CommandError::Usage(error.to_string()))?;
     let mut requested = request.requested();
     requested.overrides = overrides;
-    let mut draft = draft(request, tuned, overrides)?;
-    if !overrides.method.is_some_and(|name| name.is_for_sites()) {
-        let file = DataFile { name: "dataset".into(), length: 1, root: Default::default() };
-        draft.data = Data::Public { files: vec![file], samples_per_epoch: 1 };
-    }
-    Ok(decide(
-        Manifest { admission: Admission::Invitation { issuer: Default::default() }, ..draft },
-        &requested,
-    ))
+    Ok(for_likely_peers(decide(draft, &requested), request))
 }
 
 /// The same session, with the estimates for [`Request::likely_peers`].
@@ -119,7 +109,7 @@ pub(crate) fn check_share(
     if share < LOW_SHARE && is_given {
         output.note(&format!(
             "warning: these {contributors} peers would do the work of {:.1}. Faster links (--peer-up, --voter-down), a \
-             larger --batch, a longer --period or a smaller model would help; `driftless plan` compares the methods",
+             larger --batch, a longer --period or a smaller model would help",
             share * f64::from(contributors)
         ));
     }
@@ -132,7 +122,9 @@ fn fibre() -> Rate {
 
 /// The expected peers' speedup if the seats go to members with 1 Gbit/s, as they would in this session.
 pub(crate) fn speedup_with_fast_voters(settings: &Settings) -> Option<f64> {
-    let speedup = settings.speedup_with_voters_on(Line { up: fibre(), down: fibre() })?;
+    let mut around = settings.around;
+    around.lines.voter = Line { up: fibre(), down: fibre() };
+    let speedup = settings.under(around).speedup?;
     // A reserve is not counted, and so cannot be elected.
     (settings.manifest.fast_voters && !settings.manifest.features().reserves).then_some(speedup.machines)
 }
@@ -153,7 +145,7 @@ pub(crate) fn speedup(settings: &Settings, request: &Request, useful_peers: Opti
         speedup.machines / lead,
         around.steps_per_second * f64::from(batch) * f64::from(manifest.model.context()),
         speedup.rounds,
-        settings.estimate(&request.likely_peers()).plan.steps,
+        settings.plan().steps,
     );
     if u32::from(manifest.max_contributors) < peers {
         text += &format!(
@@ -217,10 +209,7 @@ fn fine_tuning_advice(settings: &Settings, request: &Request) -> Option<String> 
     let adapted = whole.and_then(|shape| {
         let overrides = Overrides { budget_tokens: Some(settings.around.tokens), ..request.overrides };
         let tuned = FineTuning { shape, quantization: None }.with_adapters();
-        WholeJob::of(
-            &for_likely_peers(self::settings(request, Some(tuned), overrides).ok()?, request),
-            request,
-        )
+        WholeJob::of(&self::settings(request, Some(tuned), overrides).ok()?, request)
     });
     if let Some(speedup) =
         adapted.map(|other| other.speedup()).filter(|other| *other > CLEAR_GAIN * job.speedup().max(1.0))

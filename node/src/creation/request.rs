@@ -1,11 +1,11 @@
-//! What the creator of a session asks for. `new`, `demo` and `plan` each resolve their flags into one [`Request`].
+//! What the creator of a session asks for. The flags of `new`, which `demo` and `plan` use too, resolve into one [`Request`].
 
 use std::path::{Path, PathBuf};
 
 use driftless_datasets::TextEncoding;
 use driftless_presets::NamedMethod;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
-use driftless_presets::settings::{ExpectedPeers, Requested, Start};
+use driftless_presets::settings::{ExpectedPeers, Requested, Settings, Start};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
     Admission, Data, DeadlineBounds, Manifest, ManifestError, Pacing, Preset, SiteSettings, Weight,
@@ -13,8 +13,7 @@ use driftless_protocol::agreed::manifest::{
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName, masking};
-use driftless_protocol::model::Model;
-use driftless_protocol::planner::Circumstances;
+use driftless_protocol::model::{ExternalShape, Model};
 use driftless_protocol::{Hash, PeerKey};
 
 use super::config::{NewSession, Overrides, SessionConfig, TermsError, random_seed};
@@ -71,8 +70,8 @@ pub(crate) struct Created {
     pub budget: Option<Budget>,
     /// Whether the session's end is only the default. Its creator then stays online after it.
     pub has_default_end: bool,
-    /// The expected peers with their speed at the chosen batch size, if the settings were decided for them.
-    pub around: Option<Circumstances>,
+    /// The estimates for the expected peers, if a built-in model's settings were decided for them.
+    pub settings: Option<Settings>,
     /// The bytes of memory for a new table, which the planner does not know of.
     pub dataset_memory: u64,
     /// The creator's private table, as it will be trained on.
@@ -92,7 +91,7 @@ pub(crate) enum Voters {
 }
 
 /// How sites take part.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Sites {
     /// Whether each keeps its own dataset.
     pub are_private: bool,
@@ -115,28 +114,25 @@ pub(crate) struct Creator<'a> {
 }
 
 impl Request {
-    /// A request with every other choice left to its default.
-    pub(crate) fn new(name: &str, source: Source) -> Request {
-        Request {
-            name: name.into(),
-            source,
-            data: Vec::new(),
-            encoding: None,
-            hub_datasets: Vec::new(),
-            validation: None,
-            seed: None,
-            voters: None,
-            seats: None,
-            is_open: false,
-            sites: Sites::default(),
-            named: None,
-            overrides: Overrides::default(),
-            pacing: None,
-            stop_at: None,
-            epochs: None,
-            is_forever: false,
-            privacy: None,
-            peers: ExpectedPeers::default(),
+    /// Forgets the method's name if the session gets that method anyway, so that naming it changes nothing. A table's default
+    /// depends on its schema, so its draft does this.
+    pub(crate) fn forget_default_method(&mut self) {
+        // Every pretrained model has the same default, and so has every script.
+        let model = match &self.source {
+            Source::Untrained(model) => Some(model.preset.model),
+            Source::Pretrained(_) => Model::named(Model::NAMES[0]).ok(),
+            Source::Script(_) => {
+                Some(Model::External(ExternalShape { parameters: 1, creator_group_size: 1 }))
+            }
+            _ => None,
+        };
+        let mut unnamed = self.requested();
+        unnamed.overrides.method = None;
+        if model
+            .is_some_and(|model| self.named == Some(unnamed.method(&model, self.sites.are_private).into()))
+        {
+            // Masks would make it FedAvg.
+            (self.named, self.overrides.method, self.sites.declines_masks) = (None, None, true);
         }
     }
 
@@ -150,7 +146,6 @@ impl Request {
             Source::Pretrained(pretrained) => model::pretrained(pretrained, self, seed, creator)?,
             Source::Table(table) => table.draft(self, seed, &mut budget, creator)?,
             Source::Script(script) => script.draft(self, seed, creator)?,
-            Source::Preset(preset) => preset.draft(self, seed, creator)?,
         };
         let manifest = &mut draft.manifest;
         self.wait_for_sites(manifest);
@@ -175,7 +170,7 @@ impl Request {
         }
         Ok(Created {
             has_default_end: draft.has_default_end,
-            around: draft.around,
+            settings: draft.settings.take(),
             dataset_memory: draft.dataset_memory,
             own_rows: draft.own_rows.take(),
             outlook: std::mem::take(&mut draft.outlook),
@@ -186,8 +181,7 @@ impl Request {
 
     /// Sets the number of members that the session needs. One site would otherwise use up a private session with an end.
     fn wait_for_sites(&self, manifest: &mut Manifest) {
-        let is_open =
-            manifest.data.is_private() && !matches!(self.source, Source::Manifest(_) | Source::Preset(_));
+        let is_open = manifest.data.is_private() && !matches!(self.source, Source::Manifest(_));
         let members = self.sites.minimum.or((is_open && manifest.stop_at.is_some()).then_some(2));
         if let Some(members) = members.filter(|members| *members > manifest.required_members().max(1)) {
             manifest.min_members = members;
@@ -278,7 +272,7 @@ impl Request {
 
     /// The configuration that applies to every kind of session.
     pub(super) fn config(&self, mut preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
-        self.named.into_iter().for_each(|name| name.set_outer_step(&mut preset.method));
+        self.overrides.set_outer_step(&mut preset.method)?;
         let committee = match self.voters.clone().unwrap_or_default() {
             // An election is only the default, and a coordinator must be the sole voter.
             Voters::Elected if preset.method.is_asynchronous() => Voters::Sole.committee(creator)?,

@@ -33,7 +33,7 @@ mod period;
 mod tests;
 mod timed;
 
-pub use advice::{Advice, MEASURED, measured_loss, recommend};
+pub use advice::recommend;
 pub use averaging::averaging_time;
 pub use disk::Disk;
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};

@@ -212,23 +212,16 @@ fn the_advice_is_the_least_time_to_as_low_a_loss() {
     let chosen = |up: u64| {
         let plans = plans(up);
         let named: Vec<(&str, &Plan)> = plans.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
-        let advice = recommend(&named).unwrap();
-        (plans[advice.index].0, advice.reason)
+        plans[recommend(&named).unwrap()].0
     };
-    let (name, reason) = chosen(100_000);
-    assert_eq!(name, MethodName::TernLoCo, "{reason}");
-    assert!(reason.contains("as fast as") && reason.contains("1.66"), "{reason}");
-    let (name, reason) = chosen(1);
-    assert_eq!(name, MethodName::TernLoCoThin, "{reason}");
+    assert_eq!([100_000, 1].map(chosen), [MethodName::TernLoCo, MethodName::TernLoCoThin]);
     assert_eq!(recommend(&[]), None);
 }
 
 #[test]
 fn a_method_without_a_measured_loss_comes_last() {
     let plan = plan(&manifest("gpt:tiny", MethodName::MuLoCo), &unlimited(4));
-    let advice = recommend(&[("new", &plan), ("sparse-loco", &plan)]).unwrap();
-    assert_eq!(advice.index, 1);
-    assert!(recommend(&[("new", &plan)]).unwrap().reason.contains("not been measured"));
+    assert_eq!(recommend(&[("new", &plan), ("sparse-loco", &plan)]), Some(1));
 }
 
 #[test]

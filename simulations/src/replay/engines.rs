@@ -25,7 +25,7 @@ impl Engines<'_> {
         }
         if manifest.method.overrun_steps() > 0 {
             return no("its max_overrun is not strict, so the chain does not record how far a peer trained \
-                 before a certificate arrived (use `driftless demo` or max_overrun = \"strict\")");
+                 before a certificate arrived (use --method diloco or max_overrun = \"strict\")");
         }
         if matches!(manifest.pacing, Pacing::Proportional { .. }) {
             return no(

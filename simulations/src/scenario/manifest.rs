@@ -285,7 +285,7 @@ impl<'a> Draft<'a> {
         let (members, budget_tokens) = (Some(self.contributors), Some(self.base.training.budget_tokens));
         let overrides = Overrides { members, budget_tokens, ..self.scenario.overrides(given)? };
         let mut preset = self.hyperparameters(overrides, name).map_err(without_flags)?;
-        named.into_iter().for_each(|name| name.set_outer_step(&mut preset.method));
+        overrides.set_outer_step(&mut preset.method).map_err(without_flags)?;
         let mut manifest = Manifest { combine: overrides.combine.unwrap_or_default(), ..self.base.clone() };
         if name.is_some() {
             let usual = preset.clone().manifest(manifest.committee.clone(), manifest.data.clone());

@@ -1,4 +1,4 @@
-//! A scenario's method by name, and the choice of `driftless plan` among the methods.
+//! A scenario's method by name, and the choice among the presets.
 
 use driftless_presets::NamedMethod;
 use driftless_presets::settings::ExpectedPeers;
@@ -21,7 +21,7 @@ pub(super) enum MethodChoice {
     Named(NamedMethod),
     /// What `driftless new` chooses for these peers and links.
     Auto,
-    /// The method that `driftless plan` recommends.
+    /// The preset that should reach a loss soonest.
     Recommended,
 }
 
@@ -88,7 +88,7 @@ impl Scenario {
     }
 }
 
-/// The method that `driftless plan` recommends for these peers and links. `manifest` builds the session of a method at its nominal size.
+/// The preset that should reach a loss soonest with these peers and links. `manifest` builds the session of a method at its nominal size.
 pub(super) fn recommended(
     default: MethodName,
     setup: &Setup,
@@ -105,7 +105,7 @@ pub(super) fn recommended(
     });
     let fitting: Vec<(MethodName, Plan)> = fitting.collect();
     let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
-    recommend(&named).map(|advice| fitting[advice.index].0).ok_or_else(|| {
+    recommend(&named).map(|index| fitting[index].0).ok_or_else(|| {
         let reasons: Vec<_> =
             reasons(&usual, &plan(&usual, &around)).iter().map(ToString::to_string).collect();
         let reasons = reasons.join("; ");

@@ -111,10 +111,10 @@ fn create(args: &Arguments, path: &Path) -> Result<Cluster, Failure> {
         method: Some(MethodName::TernLoCo),
         period: Some(2),
         batch: Some(1),
-        strict: true,
         ..Overrides::default()
     };
-    let preset = creation::preset(&args.model, &overrides)?;
+    let mut preset = creation::preset(&args.model, &overrides)?;
+    preset.method.set_strict();
     let settings = Settings {
         // The peers share this machine's cores, so none is a straggler by its own fault.
         deadline: DeadlineBounds { minimum: Span::seconds(60), ..DeadlineBounds::default() },

@@ -76,7 +76,7 @@ pub fn run(args: &Arguments) -> Result<bool, Failure> {
     .done();
     let plan: Value =
         serde_json::from_str(plan.lines().last().unwrap_or_default()).map_err(Failure::setup)?;
-    let planned = plan["default"]["job_seconds"].as_f64().unwrap_or_default();
+    let planned = plan["job_seconds"].as_f64().unwrap_or_default();
 
     let people: Vec<Person> = homes.iter().map(person).collect();
     people.iter().for_each(|person| {
@@ -102,10 +102,9 @@ pub fn run(args: &Arguments) -> Result<bool, Failure> {
     let [alone, together, planned] =
         [alone.as_secs_f64(), together.as_secs_f64(), planned].map(|seconds| seconds * FACTOR / 60.0);
     println!(
-        "{}M tokens: alone {alone:.0} min, together {together:.0} min, planned {planned:.0} min, speedup {:.2}, for the same loss {:.2}",
+        "{}M tokens: alone {alone:.0} min, together {together:.0} min, planned {planned:.0} min, speedup {:.2}",
         args.millions,
         alone / together,
-        plan["default"]["worth_with_download"].as_f64().unwrap_or_default() * planned / together,
     );
     Ok(alone / together >= args.least && (0.75..=1.25).contains(&(planned / together)))
 }

@@ -25,11 +25,12 @@ pub use training::set_training;
 use crate::presets::Overrides;
 
 /// Whether a model on a shared dataset gets the planned method, TernLoCo. It does not if another method is named, or is implied by a
-/// dense codec or a robust aggregation.
+/// dense codec, an outer step or a robust aggregation.
 #[must_use]
 pub(crate) fn suits(model: &Model, given: &Overrides) -> bool {
     (model.is_of_texts() || model.is_external())
         && given.method.is_none()
+        && !given.has_outer_step()
         && given.codec.is_none_or(|codec| !codec.is_dense() && codec != Codec::Masked)
         && matches!(given.combine, None | Some(Combine::Mean | Combine::EncodedMean(_)))
 }

@@ -10,7 +10,7 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Admission, Manifest, Pacing, PlannedLink, Preset};
 use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::Model;
-use driftless_protocol::planner::{ByRole, Circumstances, Line, plan, plan_of_blobs};
+use driftless_protocol::planner::{ByRole, Circumstances, Plan, plan, plan_of_blobs};
 
 pub use expected::{ExpectedPeers, LATENCY, PEERS};
 pub use extensions::derive_extensions;
@@ -98,11 +98,21 @@ impl Settings {
         (search.recipe == Recipe::Scratch).then(|| search.useful_peers())
     }
 
-    /// The same session's speedup if its voters turn out to have this link.
+    /// The same session in other circumstances, whose speed is that at its batch size.
     #[must_use]
-    pub fn speedup_with_voters_on(&self, voter: Line) -> Option<Speedup> {
-        let around = Circumstances { lines: ByRole { voter, ..self.around.lines }, ..self.around };
-        self.speedup.map(|_| self.search.evaluate(self.manifest.clone(), around).speedup)
+    pub fn under(&self, around: Circumstances) -> Settings {
+        let settings = Settings { around, ..self.clone() };
+        Settings { speedup: self.speedup.map(|_| settings.choice().speedup), ..settings }
+    }
+
+    /// The plan that its speedup is based on.
+    #[must_use]
+    pub fn plan(&self) -> Plan {
+        self.choice().plan
+    }
+
+    fn choice(&self) -> Choice {
+        self.search.evaluate(self.manifest.clone(), self.around)
     }
 
     /// The estimates for the same session if these peers come.
@@ -159,6 +169,7 @@ pub fn decide(mut draft: Manifest, requested: &Requested) -> Settings {
         .map(|rates| rates.into_iter().filter_map(|rate| rate.limit()).min());
     let link = up.map(|up| PlannedLink::new(up, down.unwrap_or(up.saturating_mul(ENOUGH_DOWNLINK))));
     manifest.planned_link = link.filter(|_| is_shared);
+    sites::scale_rates(&mut manifest, requested);
     sites::fit_deadline(&mut manifest, requested);
     // The deadline may have been raised.
     wait_for_sites(&mut manifest, requested);
@@ -267,7 +278,9 @@ impl Requested {
 
     /// Gives outer momentum to sites that fine-tune with the default method. It would amplify the noise of differential privacy.
     fn set_momentum_of_sites(&self, draft: &mut Manifest) {
-        let is_open = self.open.method && self.overrides.method.is_none() && !self.has_older_rules;
+        let Overrides { method, outer_momentum, .. } = self.overrides;
+        let is_open =
+            self.open.method && method.is_none() && outer_momentum.is_none() && !self.has_older_rules;
         let is_tuned = self.start == Start::Pretrained && draft.model.is_of_texts();
         let applies = is_open && is_tuned && draft.data.is_private() && !self.adds_noise;
         if let Some((_, mu)) = draft.method.nesterov_mut().filter(|(_, mu)| applies && **mu == 0.0) {

@@ -92,6 +92,7 @@ impl TableRequest {
             && period.is_none()
             && gamma.is_none()
             && proximal.is_none()
+            && !self.overrides.has_outer_step()
             && combine.unwrap_or_default() == Combine::Mean;
         let is_exact = matches!(codec, None | Some(Codec::F32 | Codec::Masked)) && self.privacy.is_none();
         self.is_private && is_open && is_exact && !self.has_pacing && !self.has_older_rules
@@ -107,6 +108,15 @@ impl TableRequest {
             MethodName::DEFAULT
         };
         self.overrides.method.unwrap_or(default)
+    }
+
+    /// The same request without its method, if the `wanted` model gets that method anyway.
+    #[must_use]
+    pub fn without_default_method(self, wanted: &Wanted, schema: &Schema) -> TableRequest {
+        let unnamed = TableRequest { overrides: Overrides { method: None, ..self.overrides }, ..self };
+        // FedAdam has no name.
+        let model = unnamed.model(wanted, schema).ok().filter(|model| !matches!(model, Model::Ensemble(_)));
+        if model.map(|model| unnamed.method(&model)) == self.overrides.method { unnamed } else { self }
     }
 
     /// The hyperparameters for sites with so many training `rows` each. It fails if the method has no use for an override.

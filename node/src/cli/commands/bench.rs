@@ -145,7 +145,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         return Err(CommandError::Usage("--seconds must be greater than 0 and at most 86400".into()));
     }
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    let pretrained = options.pretrained.model(None);
+    let pretrained = options.pretrained.model();
     let (shape, training, base) = match &pretrained {
         Some(model) => {
             let model = model.fetch(Files::All, hub).await?;

@@ -12,8 +12,7 @@ use serde::Serialize;
 use crate::cli::flags::{ColumnFlag, ValidationFlag};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::hub::{Files, Hub};
-use crate::creation::request::Request;
-use crate::creation::source::{Source, pretrained, texts};
+use crate::creation::source::{pretrained, texts};
 use crate::creation::validation;
 use crate::error::CommandError;
 use crate::inference::generation::end_token;
@@ -151,9 +150,7 @@ pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<
     })?;
     let context = match model.tuned {
         Some(tuned) if !dataset.needs_tokens()? => tuned.shape.window,
-        Some(tuned) => {
-            texts::context(tuned, &summary, &Request::new("", Source::Pretrained(Default::default())))
-        }
+        Some(tuned) => texts::context(tuned, &summary, None),
         None => options.context.unwrap_or_else(|| summary.context(model.context, false)),
     };
     for line in summary.notes(context)?.into_iter().chain([summary.held_out(context)]) {

@@ -2,8 +2,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `dataset` | chooses the model, and the schema of a table |
-//! | `setup` | creates the keys, dataset, manifest and invitation |
+//! | `setup` | creates the keys, the dataset and the invitation, and the session as `new` does |
 //! | `children` | the command line and log of each peer |
 //! | `processes` | supervises the peers until the session ends |
 //! | `totals` | aggregates the peers' events |
@@ -13,7 +12,6 @@
 
 mod child;
 mod children;
-mod dataset;
 mod processes;
 mod setup;
 mod sites;
@@ -28,17 +26,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_compute::sample::Sampling;
 use driftless_presets::NamedMethod;
+use driftless_presets::settings::PEERS;
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::quantity;
-use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::{Method, MethodName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::creation::config::{Overrides, deadline_for, tokens_of_slots};
-use crate::creation::source::preset::FixedPreset;
+use crate::cli::commands::new::SessionFlags;
+use crate::creation::tables;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::inference::generation::write_text;
@@ -54,11 +50,13 @@ use processes::Processes;
 use setup::Plan;
 use summary::{Summary, losses_differ};
 use table::Table;
-use totals::Totals;
+use totals::{Facts, Totals};
 
 pub(super) use slot::run as bench_slot;
 
 /// Run a real training session with several peer processes on this machine.
+///
+/// It is the session that `new` creates with the same flags, with --tokens as --stop-at, and with the peers as named voters.
 #[derive(Debug, Clone, Default, Args)]
 #[command(
     after_help = "Example: driftless demo --peers 2 --tokens 200000",
@@ -69,14 +67,8 @@ pub(crate) struct Options {
     /// Number of peer processes [default: 4].
     ///
     /// The first 16 vote. With fedcompass and fedavg the default is 5 sites, of which the first is the coordinator.
-    #[arg(
-        long,
-        default_value = "4",
-        default_value_ifs([("method", "fedcompass", "5"), ("method", "fedavg", "5")]),
-        hide_default_value = true,
-        value_parser = clap::value_parser!(u16).range(1..=64)
-    )]
-    pub peers: u16,
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub peers: Option<u32>,
     /// The model, such as gpt:tiny, llama:tiny or mlp.
     ///
     /// Others include gpt:small and linear [default: gpt:tiny; mlp for a table; with spsa, fzoo, fedcompass and fedavg,
@@ -85,22 +77,16 @@ pub(crate) struct Options {
     pub model: Option<String>,
     /// Stop after this many tokens or rows.
     ///
-    /// They are summed over all peers, or with federated methods counted per site [default: 1536000, or the length of the
-    /// model's learning rate schedule if that is shorter].
+    /// They are summed over all peers, or with federated methods counted per site [default: 1536000 tokens, or 122880 rows in all].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
-    /// Stop after this many rounds (exchanges of updates), summed over all model fragments, instead of after
-    /// --tokens. Federated methods stop after the tokens of this many rounds.
-    #[arg(long, hide_short_help = true, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
-    pub slots: Option<u64>,
     /// The training method, such as tern-loco or fedavg.
     ///
     /// Low-communication methods: tern-loco, tern-loco-thin,
     /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Uncompressed baselines: diloco or synchronous.
     /// Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, in which each site has
-    /// its own rows and the slowest site is 8 times slower than the fastest: fedcompass or fedavg [default:
-    /// tern-loco; muloco with --codec and for tables].
+    /// its own rows and the slowest site is 8 times slower than the fastest: fedcompass or fedavg [default: that of `new`].
     #[arg(long, value_name = "METHOD")]
     pub method: Option<NamedMethod>,
     /// Train on cpu, gpu or gpu:NAME.
@@ -186,13 +172,13 @@ pub(crate) async fn train(
     verbose: u8,
     output: Output,
 ) -> Result<(), CommandError> {
-    let mut plan = plan(options, output)?;
+    let mut plan = plan(options);
     plan.arguments.extend((0..verbose).map(|_| "--verbose".into()));
     // Install the handlers first, so that a signal cannot leave the temporary folder behind.
     let signals = Signals::new()?;
     let workspace = Workspace::new(dir)?;
-    let stage = setup::prepare(&plan, workspace.path())?;
-    introduce(&plan, &workspace, output);
+    let stage = setup::prepare(&plan, workspace.path(), output)?;
+    introduce(stage.facts, &workspace, output);
     let dirs: Vec<PathBuf> = stage.children.iter().map(|child| child.dir.clone()).collect();
     let table = Table::new(output, stage.facts);
     let totals = Processes::new(stage, table, output, signals).run().await?;
@@ -228,98 +214,57 @@ pub(crate) async fn train(
     }
 }
 
-/// Default length of a demo in tokens, which takes a few minutes with gpt:tiny.
-const TOKENS: u64 = 1_536_000;
+/// The default number of sites of a federated method.
+const SITES: u32 = 5;
 
-pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandError> {
-    let (preset, schema) = dataset::choose(options, output)?;
-    let usual =
-        if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
-    let named = options.method.unwrap_or(usual.into());
-    let (method, sites) = (named.preset(), named.is_for_sites());
-    let peers = usize::from(options.peers);
-    let overrides = Overrides {
-        period: options.period,
-        codec: options.codec,
-        members: Some(peers as u32),
-        // The peers share this machine, so one that waits for a certificate frees its cores for the others.
-        // The paper's strict rule therefore costs no time, and merging at tau matches the reference
-        // measurements.
-        strict: true,
-        ..Overrides::default()
+fn plan(options: &Options) -> Plan {
+    let Options { method, period, codec, seed, .. } = *options;
+    let has_sites = method.is_some_and(NamedMethod::is_for_sites);
+    // Zeroth-order methods can barely train a language model from scratch.
+    let is_small = has_sites || method.is_some_and(|method| method.preset().is_fine_tuning());
+    let digits = (is_small && !tables::are_described(&options.data, None)).then(|| "mlp:64-32-10".into());
+    let mut session = SessionFlags {
+        data: options.data.clone(),
+        model: options.model.clone().or(digits),
+        peers: options.peers.or(has_sites.then_some(SITES)),
+        stop_at: options.tokens,
+        method,
+        period,
+        codec,
+        seed,
+        ..SessionFlags::default()
     };
-    let mut preset = named.overrides(overrides)?.apply(preset)?;
-    named.set_outer_step(&mut preset.method);
-    // FedAvg on a table counts the mean of its sites' tokens.
-    let counted_sites = if named == MethodName::FedAvg.into() && schema.is_some() { 1 } else { peers as u64 };
-    let stop_at = match options.slots {
-        Some(slots) => {
-            fit_fragments(&mut preset.method, slots, output);
-            tokens_of_slots(&preset, counted_sites, slots)
-        }
-        None => options
-            .tokens
-            .unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS) * counted_sites / peers as u64),
-    };
-    preset.training.budget_tokens = stop_at;
-    // A small model's slots take only seconds.
-    let longest = if preset.model.parameters() < 1_000_000 { Span::seconds(15) } else { Span::seconds(600) };
-    // A slot that missed a peer would count fewer tokens, and the run would need more slots.
-    let shortest = if options.slots.is_some() { longest } else { Span::seconds(1) };
-    Ok(Plan {
+    session.table.private = has_sites;
+    let peers = session.peers.unwrap_or(PEERS) as usize;
+    Plan {
         peers,
-        sites,
-        source: FixedPreset {
-            preset,
-            schema,
-            deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),
-        },
-        seed: options.seed,
-        stop_at,
-        data: driftless_compute::with_labels(&options.data),
+        session,
         threads: options.threads.unwrap_or_else(|| (cores() / peers).max(1)),
         devices: match &options.device[..] {
             [gpu @ Device::Gpu(_)] => vec![Device::Cpu, gpu.clone()],
             devices => devices.to_vec(),
         },
         arguments: vec!["--keep-history".into()],
-    })
-}
-
-/// Makes the session end after exactly `slots`. Tokens are counted with the first fragment, so the last slot
-/// must belong to it.
-fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
-    let fragments = method.fragments();
-    let fitting = (slots - 1).next_multiple_of(fragments.into()) + 1;
-    if fitting != slots && method.set_fragments(1) {
-        output.note(&format!(
-            "note: to stop after exactly {slots} rounds, the model is exchanged in one piece; use --slots \
-             {fitting} to keep its {fragments} fragments"
-        ));
     }
 }
 
-fn introduce(plan: &Plan, workspace: &Workspace, output: Output) {
-    let model = plan.source.preset.model.parameters();
+fn introduce(Facts { peers, parameters, stop_at, sites, .. }: Facts, workspace: &Workspace, output: Output) {
     output.note(&format!(
-        "{} peer processes train a model of {model} parameters on {} tokens, in {}",
-        plan.peers,
-        plan.stop_at,
+        "{peers} peer processes train a model of {parameters} parameters on {stop_at} tokens, in {}",
         workspace.path().display()
     ));
-    if plan.sites {
+    if sites {
         let times: Vec<String> =
-            sites::step_times(plan.peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
+            sites::step_times(peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
         output.note(&format!(
             "Each peer is a site with its own rows. Their steps take {} ms, and peer 0 is the coordinator.",
             times.join(", ")
         ));
         return;
     }
-    if (2..4).contains(&plan.peers) {
+    if (2..4).contains(&peers) {
         output.note(&format!(
-            "note: all {} voters are needed for a quorum, so the session pauses whenever one is offline",
-            plan.peers
+            "note: all {peers} voters are needed for a quorum, so the session pauses whenever one is offline"
         ));
     }
 }

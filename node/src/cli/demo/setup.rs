@@ -1,4 +1,4 @@
-//! Prepares a demo: keys, dataset, manifest and invitation.
+//! Prepares a demo: keys, dataset, invitation, and the session that `new` creates.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,39 +8,37 @@ use driftless_compute::Example;
 use driftless_output::Inputs;
 use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::model::Model;
 
 use super::children::ChildSpec;
 use super::sites;
 use super::totals::Facts;
-use crate::creation::config::{self};
-use crate::creation::request::{Created, Creator, Request, Sites, Voters};
+use crate::cli::commands::new::{self, SessionFlags};
+use crate::cli::flags::GapsName;
+use crate::creation::config::{NewSession, TermsError};
 use crate::creation::source::Source;
-use crate::creation::source::preset::FixedPreset;
 use crate::error::CommandError;
 use crate::terminal::files;
 use crate::terminal::hints::quoted;
 use crate::terminal::output::Output;
-use driftless_datasets::preparation::{Reads, plain};
+use driftless_datasets::SchemaOptions;
 use driftless_runtime::engine::device::Device;
 use driftless_runtime::engine::shape_of;
 use driftless_runtime::store::Folder;
+
+/// The default length of a demo in tokens, which takes a few minutes with gpt:tiny, and in rows.
+const TOKENS: u64 = 1_536_000;
+const ROWS: u64 = 122_880;
 
 /// What a demo runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     /// Number of peers.
     pub peers: usize,
-    /// Whether this is a federated demo, in which each peer has its own data and the first coordinates.
-    pub sites: bool,
-    /// The model, its hyperparameters and the slot deadlines.
-    pub source: FixedPreset,
-    /// The value of `--seed`.
-    pub seed: Option<u64>,
-    /// Counted tokens at which it ends.
-    pub stop_at: u64,
-    /// The dataset's files; empty for the built-in dataset.
-    pub data: Vec<PathBuf>,
+    /// The flags for `new`. Without `data` the demo uses a built-in dataset, and with `private` the first peer coordinates.
+    pub session: SessionFlags,
     /// Compute threads of a peer.
     pub threads: usize,
     /// The devices assigned to the peers in turn; at least one.
@@ -63,7 +61,7 @@ pub(crate) struct Stage {
 }
 
 /// Makes folders, keys, manifest and invitation in `dir`.
-pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
+pub(crate) fn prepare(plan: &Plan, dir: &Path, output: Output) -> Result<Stage, CommandError> {
     if dir.join("peer-0").exists() {
         return Err(CommandError::Failed(format!(
             "{} contains an earlier demo; choose another --dir or remove it. To try the model that it \
@@ -75,33 +73,17 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let dirs: Vec<PathBuf> = (0..plan.peers).map(|index| dir.join(format!("peer-{index}"))).collect();
     let signers = dirs.iter().map(|dir| Folder::create(dir)?.identity_or_new());
     let signers = signers.collect::<Result<Vec<Signer>, _>>()?;
-    let data = data(plan, dir)?;
-    let creator =
-        signers.first().ok_or_else(|| CommandError::Usage("a demo needs at least 1 peer".into()))?;
-    let mut voters: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
-    voters.sort_unstable();
-    let request = Request {
-        data: data.clone(),
-        seed: plan.seed,
-        voters: Some(if plan.sites { Voters::Sole } else { Voters::Named(voters) }),
-        sites: Sites { are_private: plan.sites, have_equal_weights: true, ..Sites::default() },
-        stop_at: Some(plan.stop_at),
-        ..Request::new("demo", Source::Preset(plan.source.clone()))
-    };
-    let Created { session: created, .. } = request.create(Creator {
-        signer: creator,
-        scratch: dir,
-        output: Output::new(false),
-        will_run: true,
-    })?;
+    let (creator, has_sites) = (&signers[0], plan.session.table.private);
+    let data = data(&plan.session, dir)?;
+    let created = create(SessionFlags { data: data.clone(), ..plan.session.clone() }, &signers, dir, output)?;
     let seats = created.manifest.manifest().committee.initial_seats();
-    let parts: Vec<Vec<PathBuf>> = match plan.sites {
+    let parts: Vec<Vec<PathBuf>> = match has_sites {
         true => sites::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect(),
-        false => vec![data; plan.peers],
+        false => vec![created.files.data.clone(); plan.peers],
     };
     let session = created.manifest.id();
     let manifest = dir.join("manifest");
-    let inputs = Inputs::new(&plan.data);
+    let inputs = Inputs::new(&plan.session.data);
     files::write(&manifest, created.manifest.to_bytes(), &inputs)?;
     let ticket = Some(Ticket::issue(creator, session, 0));
     let invitation = Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket };
@@ -109,7 +91,7 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     files::write(&invitation_path, invitation.to_text()?, &inputs)?;
     let path = PathBuf::from("this program");
     let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
-    let steps: Vec<Duration> = match plan.sites {
+    let steps: Vec<Duration> = match has_sites {
         true => sites::step_times(plan.peers).collect(),
         false => vec![Duration::ZERO; plan.peers],
     };
@@ -119,14 +101,14 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         arguments.extend(["--least-step".into(), step.as_micros().to_string().into()]);
         ChildSpec { program: program.clone(), dir: dir.clone(), arguments }
     };
+    let Manifest { model, training, stop_at, .. } = created.manifest.manifest();
     let facts = Facts {
         peers: plan.peers,
-        tokens_per_step: u64::from(plan.source.preset.training.batch)
-            * u64::from(plan.source.preset.model.context()),
-        parameters: plan.source.preset.model.parameters(),
-        stop_at: plan.stop_at,
-        rows: plan.source.preset.model.vocabulary().is_none(),
-        sites: plan.sites,
+        tokens_per_step: u64::from(training.batch) * u64::from(model.context()),
+        parameters: model.parameters(),
+        stop_at: stop_at.unwrap_or_default(),
+        rows: !model.is_of_texts(),
+        sites: has_sites,
     };
     Ok(Stage {
         children: dirs.iter().zip(&parts).zip(&steps).zip(plan.devices.iter().cycle()).map(child).collect(),
@@ -134,6 +116,35 @@ pub(crate) fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         invitation_path,
         facts,
     })
+}
+
+/// The session that `new` creates in the first peer's folder.
+fn create(
+    mut session: SessionFlags,
+    signers: &[Signer],
+    dir: &Path,
+    output: Output,
+) -> Result<NewSession, CommandError> {
+    let keys: Vec<String> = signers.iter().take(MAX_SEATS).map(|signer| signer.key().to_string()).collect();
+    session.committee =
+        Some(if session.table.private { "sole-voter".into() } else { format!("named:{}", keys.join(",")) });
+    let source = session.source(dir)?;
+    if let Source::Table(_) = source {
+        // The demo has no options for columns.
+        let (table, none) = (&mut session.table, Some(SchemaOptions::NONE.to_owned()));
+        (table.gaps, table.accept_values) = (Some(GapsName::Fill), true);
+        (table.group, table.survival.time) = (none.clone(), none);
+    }
+    let is_of_texts = matches!(source, Source::Untrained(model) if model.preset.model.is_of_texts());
+    // Each site goes through the counted rows.
+    let sites = if session.table.private { signers.len() as u64 } else { 1 };
+    session.stop_at.get_or_insert(if is_of_texts { TOKENS } else { ROWS / sites });
+    let options = new::Options { name: "demo".into(), session, ..Default::default() };
+    let folder = Folder::open(dir.join("peer-0"))?;
+    // The peers copy these files when they start.
+    let converted = folder.path().join("converted");
+    std::fs::create_dir(&converted).map_err(files::failed(&converted))?;
+    Ok(new::create(&options, &options.request(dir, output)?, &folder, &converted, output)?.session)
 }
 
 fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: &[PathBuf]) -> Vec<OsString> {
@@ -147,14 +158,18 @@ fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: 
 }
 
 /// The given files, or the built-in dataset for the model.
-fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if !plan.data.is_empty() && plan.source.preset.model.is_of_texts() {
-        return Ok(plain(&plan.data, &[], Reads::default(), dir).map_err(config::TermsError::from)?);
+fn data(session: &SessionFlags, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    let name = session.model.as_deref().unwrap_or(Model::NAMES[0]);
+    let model = Model::named(name).map_err(TermsError::from);
+    if model.as_ref().is_ok_and(|model| model.vocabulary() > Some(256)) {
+        return Err(CommandError::Usage(format!(
+            "{name} needs a tokenizer, but the demo uses byte-level tokens; choose gpt:tiny, gpt:small or llama:tiny",
+        )));
     }
-    if !plan.data.is_empty() {
-        return Ok(plan.data.clone());
+    if !session.data.is_empty() {
+        return Ok(session.data.clone());
     }
-    let example = Example::of(&shape_of(&plan.source.preset.model)).ok_or_else(|| {
+    let example = Example::of(&shape_of(&model?)).ok_or_else(|| {
         CommandError::Usage(
             "there is no built-in dataset for this model; pass one with --data, or choose mlp:64-32-10, \
              cnn:8x1-8-10 or logistic:14"

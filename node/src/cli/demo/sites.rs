@@ -20,13 +20,13 @@ pub(crate) fn step_times(sites: usize) -> impl Iterator<Item = Duration> {
 
 /// One file per site: the given files, or a round-robin split of the built-in dataset.
 pub(crate) fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if !plan.data.is_empty() {
-        return match plan.data.len() == plan.peers {
-            true => Ok(plan.data.clone()),
+    if !plan.session.data.is_empty() {
+        return match plan.session.data.len() == plan.peers {
+            true => Ok(plan.session.data.clone()),
             false => Err(CommandError::Usage(format!(
                 "--data needs one file for each of the {} sites, but {} were given",
                 plan.peers,
-                plan.data.len()
+                plan.session.data.len()
             ))),
         };
     }

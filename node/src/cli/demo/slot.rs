@@ -6,11 +6,7 @@
 
 use std::ops::Add;
 
-use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest, Preset};
-use driftless_protocol::basics::time::Span;
-use driftless_protocol::method::Method;
-use driftless_protocol::method::codec::Codec;
-use driftless_protocol::model::{GptShape, Model};
+use driftless_presets::NamedMethod;
 use serde::Serialize;
 
 use super::processes::Processes;
@@ -19,7 +15,7 @@ use super::table::Table;
 use super::totals::{Peer, Totals};
 use super::{Workspace, summary};
 use crate::cli::commands::bench::BenchSlotOptions;
-use crate::creation::source::preset::FixedPreset;
+use crate::cli::commands::new::SessionFlags;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use crate::terminal::signals::Signals;
@@ -59,9 +55,9 @@ struct SlotReport {
 
 /// Measures slots.
 pub(crate) async fn run(options: &BenchSlotOptions, output: Output) -> Result<(), CommandError> {
-    let plan = plan(options)?;
+    let plan = plan(options);
     let workspace = Workspace::new(None)?;
-    let stage = setup::prepare(&plan, workspace.path())?;
+    let stage = setup::prepare(&plan, workspace.path(), output)?;
     let dirs: Vec<_> = stage.children.iter().map(|child| child.dir.clone()).collect();
     output.note(&format!(
         "{} rounds of {} parameters in f32 among {} peers",
@@ -93,34 +89,22 @@ pub(crate) async fn run(options: &BenchSlotOptions, output: Output) -> Result<()
     Ok(())
 }
 
-fn plan(options: &BenchSlotOptions) -> Result<Plan, CommandError> {
-    let preset = Manifest::preset("gpt:tiny").map_err(|error| CommandError::Failed(error.to_string()))?;
-    let mut method = preset.method;
-    if let Method::StreamingDiLoCo(method) = &mut method {
-        (method.fragments, method.period, method.tau, method.codec) = (1, 1, 0, Codec::F32);
-    }
-    let shape = GptShape { layers: 1, heads: 4, width: 280, context: 8, vocabulary: 256 };
-    let mut training = preset.training;
-    training.batch = 1;
-    let peers = usize::from(options.peers);
-    let stop_at = u64::from(options.slots + WARM_UP) * peers as u64 * u64::from(shape.context);
-    training.budget_tokens = stop_at;
-    Ok(Plan {
-        peers,
-        sites: false,
-        source: FixedPreset {
-            preset: Preset { model: Model::Gpt(shape), method, training },
-            schema: None,
-            deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },
+fn plan(options: &BenchSlotOptions) -> Plan {
+    const CONTEXT: u64 = 8;
+    Plan {
+        peers: options.peers.into(),
+        session: SessionFlags {
+            model: Some(format!("gpt:1-4-280-{CONTEXT}")),
+            method: Some(NamedMethod::Synchronous),
+            batch: Some(1),
+            stop_at: Some(u64::from(options.slots + WARM_UP) * u64::from(options.peers) * CONTEXT),
+            ..SessionFlags::default()
         },
-        seed: None,
-        stop_at,
-        data: Vec::new(),
         threads: 1,
         devices: vec![Device::Cpu],
         // Exclude checkpoints from the measurement.
         arguments: vec!["--checkpoint-every".into(), "1000000".into()],
-    })
+    }
 }
 
 fn report(totals: &Totals, replicas_identical: bool) -> SlotReport {

@@ -23,7 +23,8 @@ pub(super) fn design(request: &Request, options: &TableOptions, schema: &Schema)
         method,
         period,
         codec,
-        strict: _,
+        outer_learning_rate,
+        outer_momentum,
         learning_rate,
         batch,
         budget_tokens,
@@ -43,7 +44,7 @@ pub(super) fn design(request: &Request, options: &TableOptions, schema: &Schema)
         (
             method.is_some()
                 || period.or(batch).is_some()
-                || learning_rate.or(gamma).or(proximal).is_some()
+                || learning_rate.or(gamma).or(proximal).or(outer_learning_rate).or(outer_momentum).is_some()
                 || !matches!(codec, None | Some(Codec::F32 | Codec::Masked))
                 || combine.unwrap_or_default() != Combine::Mean
                 || request.pacing.is_some(),

@@ -7,7 +7,6 @@ pub(crate) mod model;
 mod new_tokens;
 mod other_data;
 pub(crate) mod parent;
-pub(crate) mod preset;
 pub(crate) mod pretrained;
 pub(crate) mod recipe;
 pub(crate) mod schema;
@@ -30,6 +29,4 @@ pub(crate) enum Source {
     /// Another session's latest state.
     Parent(parent::Parent),
     Manifest(manifest_file::ManifestFile),
-    /// Hyperparameters that are final already.
-    Preset(preset::FixedPreset),
 }

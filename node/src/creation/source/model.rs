@@ -165,7 +165,7 @@ fn draft(
         .details
         .extend(forecast::speedup(&settings, request, useful_peers).map(|text| format!("plan: {text}")));
     outlook.speedup = forecast::brief_speedup(&settings, request);
-    draft.manifest = settings.manifest;
+    draft.manifest = settings.manifest.clone();
     if let Some((parameters, companions)) = model {
         draft = draft.with_model(&parameters, companions)?;
     }
@@ -184,7 +184,7 @@ fn draft(
     if request.is_forever {
         draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
     }
-    (draft.has_default_end, draft.around, draft.outlook) = (has_default_end, Some(settings.around), outlook);
+    (draft.has_default_end, draft.settings, draft.outlook) = (has_default_end, Some(settings), outlook);
     Ok(draft)
 }
 

@@ -155,7 +155,7 @@ impl Parent {
             session,
             budget: request.privacy,
             has_default_end,
-            around: None,
+            settings: None,
             dataset_memory: 0,
             own_rows: None,
             outlook: Default::default(),

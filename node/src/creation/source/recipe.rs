@@ -129,7 +129,7 @@ pub(crate) async fn adopt(
         tensors: folder.path().join("tensors.safetensors"),
         samples: found.samples,
         group_size: 1,
-        corrects_drift: request.overrides.method.is_none(),
+        corrects_drift: true,
         scales_rates: true,
         recipe: Some(Box::new(Prepared { recipe, inputs, folder })),
         ..Script::default()

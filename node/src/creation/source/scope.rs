@@ -153,7 +153,7 @@ fn describe(source: &Source) -> String {
         Source::Untrained(model) if model.preset.model.is_of_texts() => {
             "this session trains a new language model".into()
         }
-        Source::Untrained(_) | Source::Preset(_) => "this session reads its rows without a schema".into(),
+        Source::Untrained(_) => "this session reads its rows without a schema".into(),
         Source::Pretrained(_) => "this session fine-tunes the pretrained model of --from".into(),
         Source::Table(_) => "this session trains on a table".into(),
         Source::Script(_) => "a script trains this session's model".into(),

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use driftless_compute::Table;
 use driftless_presets::settings::{self, Start};
-use driftless_protocol::agreed::manifest::{Data, Manifest, Rows, Schema, SiteSettings};
+use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Manifest, Rows, Schema, SiteSettings};
 
 use super::exact;
 use super::model::with_step_size;
 use super::schema::{Purpose, TableOptions, schema};
-use crate::creation::config::{SessionConfig, TermsError, list_files};
+use crate::creation::config::{SessionConfig, TermsError, deadline_for, list_files};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::step_size;
@@ -63,7 +63,8 @@ impl TableModel {
         let model =
             table_request(request, *budget).model(wanted, &reader.schema).map_err(CommandError::Usage)?;
         let epochs = request.epochs.map(|epochs| samples.saturating_mul(epochs.into()));
-        let (mut table, site_rows) = (table_request(request, *budget), per_site.unwrap_or(samples));
+        let mut table = table_request(request, *budget).without_default_method(wanted, &reader.schema);
+        let site_rows = per_site.unwrap_or(samples);
         table.overrides.budget_tokens = table.overrides.budget_tokens.or(epochs);
         let mut preset = table.preset(model, &reader.schema, site_rows)?;
         if let Some(warning) = table.rate_warning(&preset, &reader.schema, site_rows) {
@@ -89,7 +90,9 @@ impl TableModel {
         requested.overrides.codec = table.overrides.codec;
         (requested.start, requested.overrides.method) =
             (Start::Scratch(preset.clone().into()), Some(table.method(&model)));
-        let config = SessionConfig { stop_at, data, ..request.config(preset, creator.signer.key())? };
+        let deadline = deadline_for(table.overrides.method, DeadlineBounds::default());
+        let config =
+            SessionConfig { stop_at, data, deadline, ..request.config(preset, creator.signer.key())? };
         let dataset_memory = reader.memory(samples + validated);
         let mut draft = draft_with(config, reader.schema, rows, seed)?;
         (draft.dataset_memory, draft.own_rows) = (dataset_memory, private.then_some(opened));

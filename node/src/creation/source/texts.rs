@@ -54,7 +54,7 @@ pub(super) fn for_model(
     let texts = prepare(request, &model.text.columns, reads, scratch)?;
     if let (None, Some(language)) = (model.context, weights.shape.language()) {
         let tuned = FineTuning { shape: language, quantization: model.quantization };
-        let window = context(tuned, &texts.prepared.summary, request);
+        let window = context(tuned, &texts.prepared.summary, Some(request));
         weights.shape = LanguageShape { window, ..language }.into();
     }
     Ok(texts)
@@ -62,13 +62,14 @@ pub(super) fn for_model(
 
 /// The default context length, for a model that is `tuned` at its usual one. It grows beyond that for long conversations, and reaches
 /// it for the other sites of a private session, as long as training takes at most half of this machine's memory.
-pub(crate) fn context(tuned: FineTuning, summary: &Summary, request: &Request) -> usize {
-    let (usual, is_private) = (tuned.shape.window, request.sites.are_private);
+pub(crate) fn context(tuned: FineTuning, summary: &Summary, request: Option<&Request>) -> usize {
+    let (usual, is_private) = (tuned.shape.window, request.is_some_and(|request| request.sites.are_private));
+    let (peers, overrides) = request.map(|request| (request.peers, request.overrides)).unwrap_or_default();
     let least = summary.context(usual, is_private);
     let wanted = summary.context_of_prompts(longest_context(tuned.shape), is_private);
     let fits = |window: &usize| {
-        let needed = |draft| planner::memory(&draft, request.peers.count(), 1).total();
-        let draft = tuned.with_window(*window).draft(request.overrides);
+        let needed = |draft| planner::memory(&draft, peers.count(), 1).total();
+        let draft = tuned.with_window(*window).draft(overrides);
         draft.is_ok_and(|draft| memory::total().is_none_or(|total| needed(draft) <= total / 2))
     };
     let first = if is_private { wanted.max(usual) } else { wanted };

@@ -29,7 +29,7 @@ impl ModelDownload {
         let wanted = (config.engine.unwrap_or_default(), &config.compute.device);
         let pytorch = recipe::trainer_for(model, &folder, request, wanted).await?;
         if pytorch.is_none() {
-            if options.secure_aggregation {
+            if options.session.secure_aggregation {
                 let reason = "--secure-aggregation cannot be used here: with --from, it needs a model that only PyTorch trains";
                 return Err(CommandError::Usage(reason.into()));
             }

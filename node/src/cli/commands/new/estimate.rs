@@ -6,7 +6,6 @@ use driftless_protocol::planner::{
     ByRole, Circumstances, Limits, Line, Nearest, Plan, Role, misfits, nearest, plan,
 };
 
-use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::forecast;
 use crate::creation::gpu_memory::{self, GpuNeed};
@@ -62,25 +61,32 @@ pub(super) fn check(
         output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
         return Ok(costs);
     }
-    let method = (!matches!(request.source, Source::Manifest(_))).then(|| request.method(&manifest.model));
-    let near = match nearest(manifest, method, &around, limits) {
-        Some(Nearest::Contributors(count)) => format!("With --peers {count} it fits"),
-        Some(near) => near.to_string(),
-        None => match (shape_of(&manifest.model).language(), &request.source) {
-            (Some(shape), Source::Pretrained(model)) => {
-                let draft = |near: FineTuning| {
-                    Ok(forecast::settings(request, Some(near), request.overrides)?.manifest)
-                };
-                FineTuning { shape, quantization: model.quantization }
-                    .nearest(|near| fits(draft(near), &around, limits))
-            }
-            _ => NONE_FITS.into(),
-        },
-    };
+    let near = remedy(manifest, request, &around, limits);
     Err(CommandError::Failed(format!(
         "with {contributors} peers this session does not fit: {reasons}. {near}; use --force to create it \
          anyway"
     )))
+}
+
+/// The nearest flags with which the session fits, as a sentence without its full stop.
+pub(in crate::cli) fn remedy(
+    manifest: &Manifest,
+    request: &Request,
+    around: &Circumstances,
+    limits: Limits,
+) -> String {
+    let method = (!matches!(request.source, Source::Manifest(_))).then(|| request.method(&manifest.model));
+    match (nearest(manifest, method, around, limits), shape_of(&manifest.model).language(), &request.source) {
+        (Some(Nearest::Contributors(count)), ..) => format!("With --peers {count} it fits"),
+        (_, Some(shape), Source::Pretrained(model)) => FineTuning { shape, quantization: model.quantization }
+            .nearest(|near| {
+                forecast::settings(request, Some(near), request.overrides).is_ok_and(|near| {
+                    misfits(&near.manifest, around, limits, &plan(&near.manifest, around)).is_empty()
+                })
+            }),
+        (Some(near), ..) => near.to_string(),
+        _ => "No similar configuration fits".into(),
+    }
 }
 
 /// Says which GPUs are too small, and whether this machine's is. Returns the need as a line of the plan.

@@ -17,7 +17,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 use super::early::Announced;
 use super::identity;
 use crate::creation::config::TermsError;
-use crate::creation::hub::Fetched;
+use crate::creation::hub::{Fetched, Hub};
 use crate::creation::original;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::scratch::Scratch;
@@ -27,7 +27,7 @@ use crate::creation::{disclosure, forecast, outlook, successor};
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
 use crate::daemon::local_socket::{Question, Verb, ask, text_of};
-use crate::daemon::settings::Settings;
+use crate::daemon::settings::{Config, Settings};
 use crate::daemon::{reach, saved};
 use crate::error::{CommandError, no_privacy};
 use crate::pytorch;
@@ -42,30 +42,61 @@ use driftless_runtime::session::node::create_folder;
 use driftless_runtime::store::{Folder, SessionFolder};
 
 use download::ModelDownload;
-pub(crate) use options::Options;
+pub(super) use estimate::remedy;
+pub(crate) use options::{Options, SessionFlags};
+
+/// A command whose dataset is here, and whose model has been checked.
+struct Resolved {
+    options: Options,
+    request: Request,
+    config: Config,
+    hub: Hub,
+    model: ModelDownload,
+}
+
+/// Downloads before the node handles signals, so that Ctrl-C interrupts it.
+async fn resolve(
+    options: &Options,
+    typed: &Settings,
+    dir: PathBuf,
+    output: Output,
+) -> Result<Resolved, CommandError> {
+    let (hub, mut options) = (typed.clone().hub(Some(dir.clone()), output), options.clone());
+    let Fetched { paths, pinned } = hub.dataset(&options.session.data).await?;
+    options.session.data = paths;
+    let request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
+    let config = typed.resolve(dir)?;
+    let model = ModelDownload::check(&options, &request, &config, &hub).await?;
+    Ok(Resolved { options, request, config, hub, model })
+}
+
+/// Builds the session of `--print-manifest`, which is not stored.
+pub(super) async fn dry_run(
+    options: &Options,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(Request, Created), CommandError> {
+    let Resolved { options, mut request, config, hub, model } =
+        resolve(options, &options.network.settings()?, dir, output).await?;
+    model.run(&mut request, &config, &hub, output).await?;
+    let folder = Folder::create(&config.node.dir)?;
+    let created = create(&options, &request, &folder, Scratch::create(folder.path())?.path(), output)?;
+    Ok((request, created))
+}
 
 /// Creates a session and runs it until it ends or is stopped.
 pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {
-    options.network.slow_down();
-    let mut typed = options.network.settings()?;
-    // Download before the node handles signals, so that Ctrl-C interrupts it.
-    let hub = typed.clone().hub(Some(dir.clone()), output);
-    let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
-    let options = &Options { data: paths, ..options.clone() };
-    let mut request = Request { hub_datasets: pinned, ..options.request(&dir, output)? };
-    // The creator stays a candidate, so that it can be elected again.
-    typed.stand = Some(true);
-    let config = typed.resolve(dir)?;
-    let model = ModelDownload::check(options, &request, &config, &hub).await?;
     if options.print_manifest {
-        model.run(&mut request, &config, &hub, output).await?;
-        let folder = Folder::create(&config.node.dir)?;
-        let created = create(options, &request, &folder, Scratch::create(folder.path())?.path(), output)?;
+        let (_, created) = dry_run(options, dir, output).await?;
         created.outlook.details.iter().for_each(|line| output.note(line));
         let text = created.session.manifest.manifest().to_toml().map_err(TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
+    options.network.slow_down();
+    // The creator stays a candidate, so that it can be elected again.
+    let typed = Settings { stand: Some(true), ..options.network.settings()? };
+    let Resolved { options, mut request, config, hub, model } = resolve(options, &typed, dir, output).await?;
     let mut host = Host::start(&typed, &config, output).await?;
     let (folder, name) = (&host.folder().clone(), &request.name.clone());
     check_name(folder, name)?;
@@ -102,10 +133,10 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     host.check_inheritance(parent)?;
     let budget = saved::promise(&own, &manifest, budget, parent, output)?;
     crate::cli::terms::for_creator(&own, &manifest, budget, output)?;
-    options.privacy.check_stated(folder, &manifest, &request.data)?;
+    options.session.privacy.check_stated(folder, &manifest, &request.data)?;
     if manifest.data.is_private() {
         let inherited = parent.filter(|_| request.data.is_empty()).map(TableSettings::read).transpose()?;
-        inherited.unwrap_or(options.table.options()?.files).write(&own)?;
+        inherited.unwrap_or(options.session.table.options()?.files).write(&own)?;
     }
     create_folder(folder, &created.manifest, &created.files)?;
     adopt_texts(folder, &created, scratch.path())?;
@@ -134,7 +165,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
 }
 
 /// Builds the manifest, checks it, and tells the user what it means.
-fn create(
+pub(in crate::cli) fn create(
     options: &Options,
     request: &Request,
     folder: &Folder,
@@ -143,7 +174,7 @@ fn create(
 ) -> Result<Created, CommandError> {
     let creator =
         Creator { signer: &identity::own(folder)?, scratch, output, will_run: !options.print_manifest };
-    let mut created = match (request.create(creator), &request.source, &options.model) {
+    let mut created = match (request.create(creator), &request.source, &options.session.model) {
         (Err(CommandError::Table(TableError::TooWide { .. })), Source::Table(_), Some(model)) => {
             options.request_without_schema(model, output)?.create(creator)?
         }
@@ -156,9 +187,10 @@ fn create(
         (created, ..) => created?,
     };
     let manifest = created.session.manifest.manifest();
-    options.privacy.check_private(manifest)?;
+    options.session.privacy.check_private(manifest)?;
     disclosure::check(request, manifest, output)?;
-    created.outlook.details.extend(forecast::check_share(manifest, request, created.around, output));
+    let around = created.settings.as_ref().map(|settings| settings.around);
+    created.outlook.details.extend(forecast::check_share(manifest, request, around, output));
     check_stability(options, manifest, output)?;
     if request.overrides.method.is_some()
         && let Some(note) =

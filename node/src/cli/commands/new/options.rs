@@ -10,6 +10,7 @@ use driftless_presets::NamedMethod;
 use driftless_presets::settings::ExpectedPeers;
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::quantity;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::model::Model;
@@ -17,7 +18,6 @@ use driftless_protocol::model::Model;
 use super::request::voters;
 use super::table::TableFlags;
 use crate::cli::commands::EarlierFlags;
-use crate::cli::commands::plan::{spread, steps_per_second, tokens_per_second};
 use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, ValidationFlag, base_bits};
 use crate::creation::config::{Overrides, TermsError};
 use crate::creation::request::{Request, Sites};
@@ -46,6 +46,22 @@ use driftless_network::bandwidth::Rate;
 pub(crate) struct Options {
     /// The session's name.
     pub name: String,
+    #[command(flatten)]
+    pub session: SessionFlags,
+    /// Print the manifest as TOML and exit.
+    #[arg(help_heading = "Manifest", long)]
+    pub print_manifest: bool,
+    /// Create the session even if it exceeds the estimated memory or bandwidth, or its outer optimizer may
+    /// diverge.
+    #[arg(help_heading = "Manifest", long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub network: NodeFlags,
+}
+
+// The flags that describe a session, which `plan` takes and `demo` fills in.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct SessionFlags {
     /// The training dataset: text, conversations or tables.
     ///
     /// For language models: text, conversations or prompts with completions, as plain text, JSON,
@@ -94,7 +110,7 @@ pub(crate) struct Options {
     /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Uncompressed baselines: diloco, or synchronous, which averages after every
     /// step. Zeroth-order methods, which send one byte per
     /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
-    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco with planned settings. A private table gets FedAdam. With other tables, --private,
+    /// fedavg, or fedcompass with this peer as the coordinator. Naming the default changes nothing [default: tern-loco. A private table gets FedAdam. With other tables, --private,
     /// a quantizing --codec or a robust --aggregation it is muloco, or streaming-diloco for fine-tuning; the parent's
     /// method when --from names a session].
     #[arg(help_heading = "Training", long, value_name = "METHOD")]
@@ -121,7 +137,7 @@ pub(crate) struct Options {
     #[arg(help_heading = "Training", long, value_enum)]
     pub pacing: Option<PacingName>,
     /// The length of the learning rate schedule, in tokens.
-    #[arg(help_heading = "Training", long, value_parser = quantity::count)]
+    #[arg(help_heading = "Training", long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
     /// Stop once this many tokens have been counted [default: training stops where the learning rate schedule ends, or on a
     /// table when its validation loss no longer improves, and this peer stays online].
@@ -135,6 +151,13 @@ pub(crate) struct Options {
     /// With spsa and fzoo, the learning rate of their steps.
     #[arg(help_heading = "Training", long)]
     pub learning_rate: Option<f32>,
+    /// The learning rate of the outer Nesterov step of streaming-diloco, muloco, diloco and fedavg. Without --method, the session
+    /// gets one of these.
+    #[arg(help_heading = "Training", long, value_name = "ETA")]
+    pub outer_learning_rate: Option<f32>,
+    /// The momentum of that outer step.
+    #[arg(help_heading = "Training", long, value_name = "MU")]
+    pub outer_momentum: Option<f32>,
     /// Batch size per peer.
     #[arg(help_heading = "Training", long)]
     pub batch: Option<u32>,
@@ -194,6 +217,9 @@ pub(crate) struct Options {
     /// The expected download bandwidth of each voter [default: the value of --peer-down].
     #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
     pub voter_down: Option<Rate>,
+    /// The expected one-way latency between peers, in milliseconds [default: 25].
+    #[arg(help_heading = "Expected peers", long, value_name = "MS", value_parser = latency)]
+    pub latency: Option<Span>,
     /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 6
     /// TFLOP/s, at most 10].
     #[arg(help_heading = "Expected peers", long, value_name = "STEPS", value_parser = steps_per_second)]
@@ -218,66 +244,62 @@ pub(crate) struct Options {
     /// fields rules, seed, data, committee and admission are optional.
     #[arg(help_heading = "Manifest", long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Print the manifest as TOML and exit.
-    #[arg(help_heading = "Manifest", long)]
-    pub print_manifest: bool,
-    /// Create the session even if it exceeds the estimated memory or bandwidth, or its outer optimizer may
-    /// diverge.
-    #[arg(help_heading = "Manifest", long)]
-    pub force: bool,
-    #[command(flatten)]
-    pub network: NodeFlags,
+    // Only the Python package passes the remaining flags.
     /// Create a session for a model that a script trains, from a safetensors file with its initial parameters.
     /// `driftless.create` in Python passes this. One sample counts as one token.
-    #[arg(help_heading = "Training scripts", long, value_name = "FILE", requires_all = ["dataset_size", "batch"])]
+    #[arg(hide = true, long, value_name = "FILE", requires_all = ["dataset_size", "batch"])]
     pub tensors: Option<PathBuf>,
     /// The number of samples in the script's dataset.
-    #[arg(help_heading = "Training scripts", long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(hide = true, long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u64).range(1..))]
     pub dataset_size: Option<u64>,
     /// The number of ranks that this peer's script may run with [default: 1].
-    #[arg(help_heading = "Training scripts", long, value_name = "RANKS", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(hide = true, long, value_name = "RANKS", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub group_size: Option<u16>,
-    /// The outer learning rate of streaming-diloco, diloco and fedavg.
-    #[arg(help_heading = "Training scripts", long, value_name = "ETA", requires = "tensors")]
-    pub outer_learning_rate: Option<f32>,
-    /// The outer Nesterov momentum of streaming-diloco, diloco and fedavg.
-    #[arg(help_heading = "Training scripts", long, value_name = "MU", requires = "tensors")]
-    pub outer_momentum: Option<f32>,
     /// Do not correct the drift of sites whose data differ. Their updates then include no gradient.
-    #[arg(help_heading = "Training scripts", long, requires_all = ["tensors", "private"])]
+    #[arg(hide = true, long, requires_all = ["tensors", "private"])]
     pub no_drift_correction: bool,
     /// Do not raise the script's learning rate with the number of peers [default: it grows to at most 1.4 times the script's].
-    #[arg(help_heading = "Training scripts", long, requires = "tensors")]
+    #[arg(hide = true, long, requires = "tensors")]
     pub no_rate_scaling: bool,
     /// The best state has the highest value of this metric that the scripts report, instead of the lowest loss.
-    #[arg(
-        help_heading = "Training scripts",
-        long,
-        value_name = "METRIC",
-        requires = "tensors",
-        conflicts_with = "minimize"
-    )]
+    #[arg(hide = true, long, value_name = "METRIC", requires = "tensors", conflicts_with = "minimize")]
     pub maximize: Option<String>,
     /// The best state has the lowest value of this metric.
-    #[arg(help_heading = "Training scripts", long, value_name = "METRIC", requires = "tensors")]
+    #[arg(hide = true, long, value_name = "METRIC", requires = "tensors")]
     pub minimize: Option<String>,
     /// End the session after this many validations without a better state.
-    #[arg(help_heading = "Training scripts", long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(hide = true, long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..))]
     pub patience: Option<u16>,
 }
 
-impl Options {
+impl SessionFlags {
     /// The session that these flags ask for, if it starts from `source`.
-    pub(super) fn request_from(&self, source: Source, output: Output) -> Result<Request, CommandError> {
-        let Options { period, learning_rate, batch, gamma, proximal, combine, .. } = *self;
+    pub(super) fn request_from(
+        &self,
+        name: &str,
+        source: Source,
+        output: Output,
+    ) -> Result<Request, CommandError> {
+        let SessionFlags {
+            period,
+            learning_rate,
+            outer_learning_rate,
+            outer_momentum,
+            batch,
+            gamma,
+            proximal,
+            combine,
+            ..
+        } = *self;
         let mut peers = ExpectedPeers::default();
         (peers.count, peers.peer_up, peers.peer_down) = (self.peers, self.peer_up, self.peer_down);
         (peers.voter_up, peers.voter_down, peers.spread) = (self.voter_up, self.voter_down, self.spread);
         (peers.steps_per_second, peers.tokens_per_second) = (self.steps_per_second, self.tokens_per_second);
+        peers.latency = self.latency;
         let (method, codec) = self.method_and_codec(&source)?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
         let mut request = Request {
-            name: self.name.clone(),
+            name: name.into(),
             source,
             data: driftless_compute::with_labels(&self.data),
             encoding: self.table.encoding,
@@ -298,7 +320,8 @@ impl Options {
                 method: None,
                 period,
                 codec,
-                strict: false,
+                outer_learning_rate,
+                outer_momentum,
                 learning_rate,
                 batch,
                 budget_tokens,
@@ -323,6 +346,7 @@ impl Options {
         if let Some(method) = method {
             request.overrides = method.overrides(request.overrides)?;
         }
+        request.forget_default_method();
         self.check_scopes(&request, output)?;
         match method.filter(|method| method.is_for_sites() && !self.table.private) {
             None => Ok(request),
@@ -336,13 +360,13 @@ impl Options {
     /// field, so that a new flag does not compile until it is either listed or declared to apply everywhere.
     #[rustfmt::skip]
     pub(super) fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
-        let Options {
-            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _, no_secure_aggregation: _,
+        let SessionFlags {
+            manifest: _, peers: _, privacy: _, no_secure_aggregation: _,
             data, model, from, earlier, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, validation, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, spread, committee, seats, tensors, dataset_size,
             group_size, maximize, minimize, patience, outer_learning_rate, outer_momentum, no_drift_correction, no_rate_scaling,
-            table,
+            latency, table,
         } = self;
         let own = [
             ("--tensors", tensors.is_some(), Scope::Script),
@@ -370,6 +394,8 @@ impl Options {
             ("--stop-at", stop_at.is_some(), Scope::Settings),
             ("--forever", *forever, Scope::Forever),
             ("--learning-rate", learning_rate.is_some(), Scope::Settings),
+            ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Settings),
+            ("--outer-momentum", outer_momentum.is_some(), Scope::Settings),
             ("--batch", batch.is_some(), Scope::Settings),
             ("--gamma", gamma.is_some(), Scope::Settings),
             ("--proximal", proximal.is_some(), Scope::Settings),
@@ -382,27 +408,26 @@ impl Options {
             ("--voter-down", voter_down.is_some(), Scope::Planner),
             ("--steps-per-second", steps_per_second.is_some(), Scope::Planner),
             ("--tokens-per-second", tokens_per_second.is_some(), Scope::Planner),
+            ("--latency", latency.is_some(), Scope::Planner),
             ("--spread", spread.is_some(), Scope::Planner),
             ("--dataset-size", dataset_size.is_some(), Scope::Script),
             ("--group-size", group_size.is_some(), Scope::Script),
-            ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Script),
             ("--maximize", maximize.is_some(), Scope::Script),
             ("--minimize", minimize.is_some(), Scope::Script),
             ("--patience", patience.is_some(), Scope::Script),
             ("--no-drift-correction", *no_drift_correction, Scope::Script),
             ("--no-rate-scaling", *no_rate_scaling, Scope::Script),
-            ("--outer-momentum", outer_momentum.is_some(), Scope::Script),
         ];
         [&own[..], &table.scopes()].concat()
     }
 
-    pub(super) fn source(&self, dir: &Path) -> Result<Source, CommandError> {
+    pub(in crate::cli) fn source(&self, dir: &Path) -> Result<Source, CommandError> {
         let (model, text) = (self.model.as_deref(), self.text());
         if let Some(path) = &self.manifest {
             return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options()?)?));
         }
         if let Some(tensors) = self.tensors.clone() {
-            let Options { outer_learning_rate, outer_momentum, .. } = *self;
+            let SessionFlags { outer_learning_rate, outer_momentum, .. } = *self;
             let (samples, group_size) = (self.dataset_size.unwrap_or(1), self.group_size.unwrap_or(1));
             return Ok(Source::Script(Script {
                 tensors,
@@ -410,7 +435,7 @@ impl Options {
                 group_size,
                 outer_learning_rate,
                 outer_momentum,
-                corrects_drift: !self.no_drift_correction && self.method.is_none(),
+                corrects_drift: !self.no_drift_correction,
                 scales_rates: !self.no_rate_scaling,
                 best_metric: self.maximize.clone().or(self.minimize.clone()),
                 maximize: self.maximize.is_some(),
@@ -420,7 +445,7 @@ impl Options {
         }
         if let Some(from) = self.from.clone() {
             let Some(folder) = parent::find(&from, dir)? else {
-                let Options { context, lora, base_bits: quantization, .. } = *self;
+                let SessionFlags { context, lora, base_bits: quantization, .. } = *self;
                 return Ok(Source::Pretrained(Pretrained {
                     folder: from,
                     context,
@@ -479,6 +504,31 @@ pub(crate) enum PacingName {
     Uniform,
     /// Slots close without waiting for stragglers.
     Decoupled,
+}
+
+/// Parses a latency, which is in milliseconds unless it has a unit.
+fn latency(text: &str) -> Result<Span, String> {
+    let latency =
+        Some(quantity::span_in(Span::millis(1), text)?).filter(|latency| *latency <= Span::seconds(10));
+    latency.ok_or_else(|| "the latency must be at most 10s, for example 25ms".into())
+}
+
+/// Parses a training speed.
+fn steps_per_second(text: &str) -> Result<f64, String> {
+    let steps = text.parse().ok().filter(|steps| (1e-6..=1e6).contains(steps));
+    steps.ok_or_else(|| "the steps per second must be between 0.000001 and 1000000".into())
+}
+
+/// Parses a speed in tokens.
+fn tokens_per_second(text: &str) -> Result<f64, String> {
+    let tokens = text.parse().ok().filter(|tokens| (0.1..=1e9).contains(tokens));
+    tokens.ok_or_else(|| "the tokens per second must be between 0.1 and 1000000000".into())
+}
+
+/// Parses the ratio of two speeds.
+fn spread(text: &str) -> Result<f64, String> {
+    let factor = text.parse().ok().filter(|factor| (1.0..=1e3).contains(factor));
+    factor.ok_or_else(|| "the factor must be between 1 and 1000".into())
 }
 
 fn only_in_long_help(flag: Arg) -> Arg {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use driftless_protocol::PeerKey;
 
-use super::Options;
+use super::{Options, SessionFlags};
 use crate::creation::request::{Request, Voters};
 use crate::creation::source::model::Untrained;
 use crate::creation::source::{Scope, Source};
@@ -13,8 +13,8 @@ use crate::terminal::output::Output;
 
 impl Options {
     /// The session that these flags ask for. `dir` is the data folder, in which `--from` may name a session.
-    pub(super) fn request(&self, dir: &Path, output: Output) -> Result<Request, CommandError> {
-        self.request_from(self.source(dir)?, output)
+    pub(in crate::cli) fn request(&self, dir: &Path, output: Output) -> Result<Request, CommandError> {
+        self.session.request_from(&self.name, self.session.source(dir)?, output)
     }
 
     /// The same for a table that is too wide for a schema. A model with all its sizes reads it without one.
@@ -23,9 +23,12 @@ impl Options {
         model: &str,
         output: Output,
     ) -> Result<Request, CommandError> {
-        self.request_from(Source::Untrained(Untrained::named(model, self.text())?), output)
+        let source = Source::Untrained(Untrained::named(model, self.session.text())?);
+        self.session.request_from(&self.name, source, output)
     }
+}
 
+impl SessionFlags {
     /// Refuses each flag that this session cannot use, unless it is a hint for the planner or repeats the session's own value.
     pub(super) fn check_scopes(&self, request: &Request, output: Output) -> Result<(), CommandError> {
         for (flag, _, scope) in self.scopes().into_iter().filter(|(_, is_given, _)| *is_given) {

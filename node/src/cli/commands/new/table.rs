@@ -83,7 +83,7 @@ pub(crate) struct TableFlags {
 }
 
 impl TableFlags {
-    /// This struct's part of [`Options::scopes`](super::Options::scopes).
+    /// This struct's part of [`SessionFlags::scopes`](super::SessionFlags::scopes).
     #[rustfmt::skip]
     pub(super) fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let TableFlags {

@@ -3,33 +3,38 @@
 use std::time::Duration;
 
 use driftless_output::table;
-use driftless_protocol::planner::{Circumstances, Peers, Role, measured_loss};
+use driftless_protocol::planner::{Circumstances, Peers, Role};
 use serde_json::{Value, json};
 
 use super::{Options, Planned};
-use crate::terminal::output::duration;
+use crate::creation::forecast;
+use crate::creation::whole_job::WholeJob;
+use crate::daemon::summary::unit;
+use crate::terminal::output::{Output, duration};
 use driftless_protocol::basics::quantity::bytes;
 
-const ROLE_HEAD: [&str; 10] = [
-    "method",
-    "role",
-    "sent/round",
-    "recv./round",
-    "+ control",
-    "+ control",
-    "sent",
-    "received",
-    "memory",
-    "disk",
-];
+const ROLE_HEAD: [&str; 9] =
+    ["role", "sent/round", "recv./round", "+ control", "+ control", "sent", "received", "memory", "disk"];
+
+pub(super) fn print(planned: &Planned, options: &Options, output: Output) {
+    let useful_peers = planned.settings.as_ref().and_then(|settings| settings.useful_peers());
+    output.result(&object(planned, useful_peers), || text(planned, options, useful_peers));
+}
+
+/// The method as `--method` names it, or else as the manifest does.
+fn method(Planned { request, settings, manifest, .. }: &Planned) -> String {
+    let name = request.named.or(settings.as_ref().map(|settings| settings.method.into()));
+    let in_manifest = || json!(manifest.method).as_object()?.keys().next().cloned();
+    name.map(|name| name.to_string()).or_else(in_manifest).unwrap_or_default()
+}
 
 /// The roles that at least one peer has.
 fn roles(around: &Circumstances) -> impl Iterator<Item = Role> {
     Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0)
 }
 
-pub(super) fn object(planned: &Planned) -> Value {
-    let Planned { name, manifest, around, plan, misfits } = planned;
+fn object(planned: &Planned, useful_peers: Option<u32>) -> Value {
+    let Planned { request, manifest, settings, around, plan, misfits } = planned;
     let role = |role: Role| {
         let needs = plan.roles.of(role);
         let (sent, received) = plan.total(role);
@@ -55,9 +60,12 @@ pub(super) fn object(planned: &Planned) -> Value {
         });
         (role.as_str().to_owned(), value)
     };
-    let pace = &plan.pace;
+    let (pace, settings) = (&plan.pace, settings.as_ref());
+    let (speedup, job) =
+        (settings.and_then(|all| all.speedup), settings.and_then(|all| WholeJob::of(all, request)));
     json!({
-        "event": "plan", "method": name.as_str(), "parameters": plan.parameters, "steps": plan.steps,
+        "event": "plan", "method": method(planned), "parameters": plan.parameters, "steps": plan.steps,
+        "batch": manifest.training.batch, "period": manifest.method.period(),
         "streams": plan.blobs.len(), "codec": manifest.method.encoding(), "blobs": plan.blobs,
         "drawn": plan.drawn, "tokens": around.tokens, "slots": plan.slots,
         "exchange_seconds": pace.exchange, "transfer_seconds": pace.transfer, "covered_seconds": pace.covered,
@@ -65,93 +73,86 @@ pub(super) fn object(planned: &Planned) -> Value {
         "counted_share": plan.counted_share(&around.peers),
         "aggregation": manifest.combine.to_string(),
         "tokens_per_second": pace.tokens_per_second, "seconds": pace.seconds,
-        "measured_loss": measured_loss(name.as_str()), "roles": roles(around).map(role).collect::<Value>(),
-        "fits": misfits.is_empty(), "misfits": misfits,
+        "roles": roles(around).map(role).collect::<Value>(), "fits": misfits.is_empty(), "misfits": misfits,
+        "worth": speedup.map(|speedup| speedup.machines), "extrapolated": speedup.map(|speedup| speedup.is_extrapolated),
+        "useful_peers": useful_peers, "worth_with_fast_voters": settings.and_then(forecast::speedup_with_fast_voters),
+        "download_seconds": job.as_ref().map(|job| job.download_seconds), "worth_with_download": job.as_ref().map(WholeJob::speedup),
+        "job_seconds": job.as_ref().map(|job| job.seconds), "job_seconds_alone": job.as_ref().map(|job| job.seconds_alone),
     })
 }
 
-pub(super) fn text(options: &Options, planned: &[Planned]) -> String {
-    let around = &planned[0].around;
-    let Peers { contributors, voters, followers } = around.peers;
-    let counts = || planned.iter().map(|one| one.around.peers.voters);
-    let (fewest, most) = (counts().fold(voters, u32::min), counts().fold(voters, u32::max));
-    let voters = if fewest == most { most.to_string() } else { format!("{fewest} to {most}") };
-    let training = &planned[0].manifest.training;
+fn text(planned: &Planned, options: &Options, useful_peers: Option<u32>) -> String {
+    let Planned { request, manifest, settings, around, plan, misfits } = planned;
+    let (Peers { contributors, voters, followers }, link) = (around.peers, around.lines.contributor);
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };
-    // The losses were measured with this model.
-    let has_loss = options.model == "gpt:tiny";
-    let loss = if has_loss { "loss" } else { "" };
-    let head = ["method", "H", "streams", "update", "mean", "exchange", "overlap", "counted", "time", loss];
-    let role_rows =
-        planned.iter().flat_map(|planned| roles(&planned.around).map(|role| role_row(planned, role)));
+    let loss = options.loss.map_or(String::new(), |loss| format!(" after {:.1}% loss", 100.0 * loss));
+    let (unit, pace) = (unit(manifest), &plan.pace);
     let mut lines = vec![
+        format!("model     {} parameters, trained on {} {unit}", plan.parameters, around.tokens),
+        format!("peers     {contributors} train, {voters} of them vote{followers}"),
+        format!("links     {} up, {} down, {} ms latency{loss}", link.up, link.down, around.latency.0 / 1000),
         format!(
-            "{}, {} parameters, {} tokens; {contributors} peers train, {voters} of them vote{followers}",
-            options.model, planned[0].plan.parameters, around.tokens
-        ),
-        format!(
-            "{} up, {} down, {} ms latency{}; {} steps per second, batches of {} x {} tokens",
-            options.up,
-            options.down,
-            options.latency,
-            options.loss.map_or(String::new(), |loss| format!(", {:.1}% loss", 100.0 * loss)),
+            "speed     {}{:.2} steps per second, with batches of {} x {} {unit}",
+            if request.peers.has_speed() { "" } else { "an assumed " },
             around.steps_per_second,
-            training.batch,
-            planned[0].manifest.model.context()
+            manifest.training.batch,
+            manifest.model.context()
+        ),
+        format!(
+            "method    {}, codec {}, aggregation {}",
+            method(planned),
+            manifest.method.encoding(),
+            manifest.combine
+        ),
+        format!(
+            "round     {} steps, {} x {} per update",
+            plan.steps,
+            plan.blobs.len(),
+            bytes(plan.largest_blob())
+        ),
+        format!(
+            "exchange  {}, and training can overlap {} of it",
+            seconds(pace.exchange),
+            seconds(pace.covered)
+        ),
+        format!(
+            "time      {}, with {:.0}% of the compute counted",
+            long(pace.seconds),
+            100.0 * plan.counted_share(&around.peers)
         ),
         String::new(),
-        table(1, head, planned.iter().map(|planned| row(planned, &around.peers, has_loss))),
-        String::new(),
-        table(2, ROLE_HEAD, role_rows),
+        table(1, ROLE_HEAD, roles(around).map(|role| role_row(planned, role))),
         String::new(),
     ];
-    for Planned { name, plan, .. } in planned {
-        let a_day = plan.roles.voter.disk.written_a_day;
-        if a_day > around.writes_per_day {
-            lines.push(format!(
-                "note: {name} writes {} of contributions per day, which exceeds --writes-per-day ({}); \
-                 snapshots will be less frequent, and more contributions will stay on disk",
-                bytes(a_day),
-                bytes(around.writes_per_day)
-            ));
-        }
+    let a_day = plan.roles.voter.disk.written_a_day;
+    if a_day > around.writes_per_day {
+        lines.push(format!(
+            "note: a voter writes {} of contributions per day, which exceeds --writes-per-day ({}); \
+             snapshots will be less frequent, and more contributions will stay on disk",
+            bytes(a_day),
+            bytes(around.writes_per_day)
+        ));
     }
-    for Planned { name, misfits, .. } in planned.iter().filter(|planned| !planned.misfits.is_empty()) {
-        lines.push(format!("{name} does not fit: {}.", misfits.join("; ")));
-    }
-    lines.join("\n").trim_end().to_owned() + "\n"
+    let fitting = settings.as_ref().filter(|_| misfits.is_empty());
+    lines.extend(
+        fitting
+            .and_then(|settings| forecast::speedup(settings, request, useful_peers))
+            .map(|text| text + "."),
+    );
+    lines.join("\n").trim_end().to_owned()
 }
 
-fn row(planned: &Planned, peers: &Peers, has_loss: bool) -> [String; 10] {
-    let Planned { name, manifest, plan, .. } = planned;
-    let pace = &plan.pace;
-    let loss = measured_loss(name.as_str()).map_or("-".into(), |loss| format!("{loss:.2}"));
-    [
-        name.as_str().into(),
-        plan.steps.to_string(),
-        plan.blobs.len().to_string(),
-        bytes(plan.largest_blob()),
-        if manifest.combine.encoding().is_some() { "encoded" } else { "exact" }.into(),
-        seconds(pace.exchange),
-        seconds(pace.covered),
-        format!("{:.1}%", 100.0 * plan.counted_share(peers)),
-        long(pace.seconds),
-        if has_loss { loss } else { String::new() },
-    ]
-}
-
-fn role_row(planned: &Planned, role: Role) -> [String; 10] {
-    let Planned { name, plan, .. } = planned;
+fn role_row(Planned { plan, .. }: &Planned, role: Role) -> [String; 9] {
     let needs = plan.roles.of(role);
     let size = |count: f64| bytes(count as u64);
+    let per_round = |per_slot: f64| size(per_slot * plan.blobs.len() as f64);
     let (sent, received) = plan.total(role);
     [
-        name.as_str().into(),
         role.as_str().into(),
-        size(needs.bytes.blobs_sent),
-        size(needs.bytes.blobs_received),
-        size(needs.bytes.control_sent),
-        size(needs.bytes.control_received),
+        per_round(needs.bytes.blobs_sent),
+        per_round(needs.bytes.blobs_received),
+        per_round(needs.bytes.control_sent),
+        per_round(needs.bytes.control_received),
         size(sent),
         size(received),
         bytes(needs.memory.total()),

@@ -218,7 +218,9 @@ impl Scratch {
         let is_fast = self.links.fast >= settings.around.peers.voters as usize;
         let [up, down] =
             self.kilobits(is_fast).map(|kilobits| Rate::bytes_per_second((125.0 * kilobits) as u64));
-        settings.speedup_with_voters_on(Line { up, down })
+        let mut around = settings.around;
+        around.lines.voter = Line { up, down };
+        settings.under(around).speedup
     }
 }
 
