@@ -32,12 +32,13 @@ class RateScale:
 
     def _scale(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         self._steps = min(self._steps + 1, WARM_UP_STEPS)
-        scale = self.factor * self._steps / WARM_UP_STEPS
+        warmed = self._steps / WARM_UP_STEPS
         limit = self.sgd_limit if isinstance(optimizer, torch.optim.SGD) else None
-        for group in optimizer.param_groups if scale != 1 or limit else []:
+        for group in optimizer.param_groups if self.factor != 1 or warmed != 1 or limit else []:
             if (rate := group.get("lr")) is not None:
                 self._rates.append((group, rate.clone() if isinstance(rate, torch.Tensor) else rate))
-                set_rate(group, scale * (min(rate, limit * (1 - group["momentum"])) if limit else rate))
+                scaled = self.factor * rate
+                set_rate(group, warmed * (min(scaled, limit * (1 - group["momentum"])) if limit else scaled))
 
     def _restore(self, *_: object) -> None:
         while self._rates:

@@ -178,7 +178,8 @@ def test_batch_norm_uses_the_common_statistics_later_on_if_the_sites_differ(fold
     descend(peers[0], *sites[0], observed)
     other.result()
     assert modes[:30] == [True] * 30 and modes[40:60] == [not distance] * 20
-    assert rates[59] == pytest.approx(0.1 if distance else 0.2)
+    # Two sites raise the rate by the root of their number.
+    assert rates[59] == pytest.approx(0.1 if distance else 0.2 * 2**0.5)
     assert models[0].training and "train" not in vars(models[0])
 
 

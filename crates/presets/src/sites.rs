@@ -24,6 +24,11 @@ const MOST_ROUNDS: f64 = 500.0;
 const WAITING: (f64, f64) = (0.5, 300.0);
 /// Masks are the default if that leaves time for this many rounds, which is what a short session has anyway.
 const ROUNDS_FOR_MASKS: f64 = 20.0;
+/// The learning rate grows to at most this multiple of the script's, over this share of the session.
+const MAX_RETUNING: f32 = 2.0;
+const WARMUP: f32 = 0.1;
+/// In rounds of this many steps, a higher rate lets sites drift further than the correction can follow (`python/benchmarks/skew`).
+const LONG_ROUND: f32 = 25.0;
 
 /// Gives the `outline` of a script's session this default, as far as the request leaves that open. With `corrects_drift`, its model
 /// grows by [`Manifest::added_values`], so this precedes the genesis state.
@@ -71,6 +76,15 @@ pub(crate) fn shorten_rounds(draft: &mut Manifest, requested: &Requested) {
     let affordable = (steps / affordable_rounds(draft, requested, steps).min(MOST_ROUNDS)).ceil() as u32;
     let least = LEAST_STEPS.max(LEAST_SAMPLES.div_ceil(batch)).max(draft.method.fragments().into());
     draft.method.set_period(affordable.max(least).min(draft.method.period()));
+}
+
+/// Raises the learning rate with the root of the number of sites, as far as the period allows. Their mean has the noise of one batch of
+/// all their samples, and they take fewer steps than one script would on those (Malladi et al. 2022).
+pub(crate) fn scale_rates(draft: &mut Manifest, requested: &Requested) {
+    let most = (LONG_ROUND / draft.method.period() as f32).sqrt().min(MAX_RETUNING);
+    if applies(draft, requested) && draft.drift_correction.is_some() && most > 1.0 {
+        (draft.tuned_for, draft.crowd_warmup, draft.max_retuning) = (Some(1), Some(WARMUP), Some(most));
+    }
 }
 
 /// Whether the links allow enough rounds for a `masked` session, whose updates are many times as long as compressed ones.

@@ -74,7 +74,8 @@ class Sites:
         before = self.weights.clone()
         self.optimizer.step()
         if (is_fixed := self.fixed_steps > 0).any():
-            share = min(1, 0.01 / self.optimizer.defaults["lr"]) if isinstance(self.optimizer, torch.optim.SGD) else 1
+            rate = self.optimizer.param_groups[0]["lr"]
+            share = min(1, 0.01 / rate) if isinstance(self.optimizer, torch.optim.SGD) else 1
             self.weights.lerp_(before, is_fixed * (1 - share * (self.fixed_steps / 20).clamp(max=1)))
             self.fixed_steps += is_fixed
         return gradients
@@ -116,11 +117,13 @@ def driftless(cell: Cell, consortium: Consortium, seed: int) -> Outcome:
     sizes = torch.tensor(sites.sizes).float()
     steps = float(EPOCHS * sizes.square().sum() / sizes.sum() / BATCH)
     period = math.ceil(steps / 20) if "20-rounds" in cell.hardship else 5
-    rounds = math.ceil(steps / period)
+    rounds, most = math.ceil(steps / period), min(2, max(1, math.sqrt(25 / period)))
     common, corrections, previous = torch.zeros_like(sites.weights[0]), torch.zeros_like(sites.weights), None
     offsets = [torch.zeros_like(one) for one in sites.statistics[::2]]
     for number in range(rounds):
         present, start = cell.present(number * EPOCHS // rounds), sites.weights[0].clone()
+        factor = 1 + (most - 1) * min(1, 10 * number / rounds) ** 2
+        sites.optimizer.param_groups[0]["lr"] = factor * sites.optimizer.defaults["lr"]
         for offset in offsets if 2 * number >= rounds else ():
             sites.fixed_steps.clamp_(min=(offset.square().mean(1, keepdim=True).sqrt() > 0.2).float())
         means = sum(sites.step(corrections) for _ in range(period)) / period

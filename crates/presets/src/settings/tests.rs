@@ -234,3 +234,20 @@ fn a_private_script_fits_its_links_at_every_size() {
         assert!(found.is_empty(), "{parameters}: {found:?}");
     }
 }
+
+#[test]
+fn the_rate_of_sites_grows_only_with_short_rounds_and_the_drift_correction() {
+    for (period, is_corrected, most) in
+        [(4, true, Some(2.0)), (16, true, Some(1.25)), (25, true, None), (4, false, None)]
+    {
+        let flags = Overrides { period: Some(period), budget_tokens: Some(500_000), ..Overrides::default() };
+        let requested = Requested::new(Start::Script, flags, ExpectedPeers::default());
+        let shape = ExternalShape { parameters: 10_000, creator_group_size: 1 };
+        let preset = external::preset(shape, Overrides { method: Some(external::METHOD), ..flags }).unwrap();
+        let data = Data::Sites(SiteSettings { weight: Weight::Equal, start_with: 2 });
+        let mut draft = preset.manifest(Committee::Elected { creator: PeerKey::default() }, data);
+        sites::set_method(&mut draft, &requested, is_corrected);
+        let manifest = decide(draft, &requested).manifest;
+        assert_eq!((manifest.max_retuning, manifest.tuned_for), (most, most.map(|_| 1)), "{period}");
+    }
+}

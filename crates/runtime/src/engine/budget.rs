@@ -203,7 +203,9 @@ fn cpu_bytes(manifest: &Manifest, threads: usize) -> u64 {
 
 /// The number of updates to expect in a slot.
 fn contributors(manifest: &Manifest) -> u32 {
-    let expected = manifest.tuned_for.map_or(ExpectedPeers::default().count(), u32::from);
+    // A script's rates are for one process, however many are expected.
+    let planned = manifest.tuned_for.filter(|_| !manifest.model.is_external());
+    let expected = planned.map_or(ExpectedPeers::default().count(), u32::from);
     expected.min(manifest.max_contributors.into())
 }
 

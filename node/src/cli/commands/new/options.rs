@@ -258,7 +258,7 @@ pub(crate) struct SessionFlags {
     /// Do not correct the drift of sites whose data differ. Their updates then include no gradient.
     #[arg(hide = true, long, requires_all = ["tensors", "private"])]
     pub no_drift_correction: bool,
-    /// Do not raise the script's learning rate with the number of peers [default: it grows to at most 1.4 times the script's].
+    /// Do not raise the script's learning rate with the number of peers [default: it grows to at most twice the script's].
     #[arg(hide = true, long, requires = "tensors")]
     pub no_rate_scaling: bool,
     /// The best state has the highest value of this metric that the scripts report, instead of the lowest loss.
