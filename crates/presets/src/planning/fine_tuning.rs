@@ -1,5 +1,4 @@
 //! The hyperparameters with which several peers fine-tune a pretrained model. The learning rate stays that of one machine.
-//! docs/research/methods.md has the measurements.
 
 use driftless_protocol::agreed::manifest::{Manifest, Training};
 use driftless_protocol::method::Method;

@@ -88,7 +88,6 @@ fn faster_voters_get_no_worse_a_plan() {
     }
 }
 
-/// The values are those of the table in docs/research/methods.md.
 #[test]
 fn many_peers_get_a_longer_outer_step_and_a_lookahead_that_shrinks_with_its_period() {
     let few = settings("gpt:4-12-768-256", 3_000_000_000, 4, 5_000.0, None).manifest;

@@ -1,5 +1,5 @@
 //! The inner hyperparameters for training a language model from scratch, as formulas of its width and of the steps that one
-//! peer takes in the whole session. They were fitted at widths 32 and 64 with 200 to 2,000 steps; docs/research/methods.md has them.
+//! peer takes in the whole session. They were fitted at widths 32 and 64 with 200 to 2,000 steps.
 
 use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Training};
 use driftless_protocol::method::Method;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use driftless_external_trainer::model_file::parse;
 use driftless_presets::{external, settings, sites};
 use driftless_protocol::agreed::manifest::{Data, Manifest};
-use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
 use safetensors::SafeTensors;
 
@@ -24,8 +23,6 @@ pub(crate) struct Script {
     pub samples: u64,
     /// The number of ranks that the creator's script may run with.
     pub group_size: u16,
-    pub outer_learning_rate: Option<f32>,
-    pub outer_momentum: Option<f32>,
     /// Whether sites with their own data may get the drift correction.
     pub corrects_drift: bool,
     /// Whether the learning rate may follow the number of peers.
@@ -133,8 +130,7 @@ impl Script {
         (parameters, statistics): (u64, u64),
         creator: Creator<'_>,
     ) -> Result<Option<Request>, CommandError> {
-        let takes_mean = self.outer_learning_rate.or(self.outer_momentum).is_none();
-        if !request.is_masked_by_default() || !takes_mean {
+        if !request.is_masked_by_default() || request.overrides.has_outer_step() {
             return Ok(None);
         }
         let masked = request.for_masked_script();
@@ -171,13 +167,11 @@ impl Script {
         let method = request.overrides.method.unwrap_or(external::METHOD);
         let mut preset = external::preset(shape, Overrides { method: Some(method), ..request.overrides })?;
         // Only Streaming DiLoCo has an outer momentum.
-        let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
-        if request.method(&preset.model) != method && !has_outer_step {
+        if request.method(&preset.model) != method && !request.overrides.has_outer_step() {
             preset.method = external::for_peers(&preset.method, request.peers.count());
             preset = request.overrides.apply(preset)?;
         }
         let mut config = request.config(preset, creator.signer.key())?;
-        self.set_outer_step(&mut config.preset.method, method)?;
         self.set_length(&mut config, request);
         if has_statistics {
             external::add_statistics_fragment(&mut config.preset.method);
@@ -191,21 +185,6 @@ impl Script {
             request.stop_at.or(request.epochs.map(|epochs| self.samples.saturating_mul(epochs.into())));
         let planned = request.overrides.budget_tokens.or(config.stop_at);
         config.preset.training.budget_tokens = planned.unwrap_or(self.samples);
-    }
-
-    fn set_outer_step(&self, method: &mut Method, name: MethodName) -> Result<(), CommandError> {
-        match (method.nesterov_mut(), self.outer_learning_rate, self.outer_momentum) {
-            (_, None, None) => {}
-            (Some((eta, mu)), rate, momentum) => {
-                (*eta, *mu) = (rate.unwrap_or(*eta), momentum.unwrap_or(*mu))
-            }
-            _ => {
-                return Err(CommandError::Usage(format!(
-                    "--outer-learning-rate and --outer-momentum do not apply to {name}"
-                )));
-            }
-        }
-        Ok(())
     }
 }
 

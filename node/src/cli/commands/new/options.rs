@@ -427,14 +427,11 @@ impl SessionFlags {
             return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options()?)?));
         }
         if let Some(tensors) = self.tensors.clone() {
-            let SessionFlags { outer_learning_rate, outer_momentum, .. } = *self;
             let (samples, group_size) = (self.dataset_size.unwrap_or(1), self.group_size.unwrap_or(1));
             return Ok(Source::Script(Script {
                 tensors,
                 samples,
                 group_size,
-                outer_learning_rate,
-                outer_momentum,
                 corrects_drift: !self.no_drift_correction,
                 scales_rates: !self.no_rate_scaling,
                 best_metric: self.maximize.clone().or(self.minimize.clone()),
