@@ -34,7 +34,9 @@ class DriftlessCallback(Callback, lightning.Callback):
         self._run, self._passes, self._is_repeating = _run_of(trainer, pl_module), 0, False
         peer = self._open(self._run)
         for config in trainer.lr_scheduler_configs if pl_module.automatic_optimization else []:
-            if steps := 1 if config.interval == "step" else self._run.pass_steps:
+            if config.interval == "step" and _changes_accumulation(trainer):
+                peer._schedules.observe(config.scheduler)
+            elif steps := 1 if config.interval == "step" else self._run.pass_steps:
                 peer._schedules.observe(config.scheduler, Fraction(1, steps * config.frequency))
         if self._is_reseeded:
             # Its workers have fetched the first batches in the earlier order.
@@ -113,6 +115,11 @@ class DriftlessCallback(Callback, lightning.Callback):
         self.__exit__(type(exception), exception, None)
 
 
+def _changes_accumulation(trainer: lightning.Trainer) -> bool:
+    callbacks = trainer.callbacks  # type: ignore[attr-defined]
+    return any(isinstance(one, GradientAccumulationScheduler) for one in callbacks)
+
+
 def _check_settings(trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
     if getattr(trainer.train_dataloader, "batch_size", None) is None:
         raise DriftlessError("this needs one DataLoader with a batch_size")
@@ -122,8 +129,7 @@ def _check_settings(trainer: lightning.Trainer, module: lightning.LightningModul
             f"{kind.__name__} would replace the session's result by this peer's own average; leave it out, or average "
             "a copy of the model"
         )
-    changes_accumulation = any(isinstance(one, GradientAccumulationScheduler) for one in callbacks)
-    if trainer.max_steps > 0 and (changes_accumulation or not module.automatic_optimization):
+    if trainer.max_steps > 0 and (_changes_accumulation(trainer) or not module.automatic_optimization):
         raise DriftlessError(
             "with manual optimization or a changing accumulation, max_steps does not say how many batches are trained "
             "on; give max_epochs instead, and limit_train_batches for shorter ones"

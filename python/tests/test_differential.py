@@ -11,8 +11,10 @@ from scripts import Settings
 
 # A plain loop, a hand-stepped schedule, a smaller site and min_epochs. None needs TRL.
 QUICK = [2, 7, 107, 124]
+# A schedule ran ahead of a changing accumulation.
+REGRESSIONS = [5020]
 FIRST = int(os.environ.get("DRIFTLESS_FIRST_SEED", 1000))
-SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(FIRST, FIRST + 100))]
+SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in [*REGRESSIONS, *range(FIRST, FIRST + 100)])]
 
 
 def run_in(folder, pipe, printed, *arguments):
