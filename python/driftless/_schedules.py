@@ -91,14 +91,18 @@ class _Followed:
 
 
 class _Registered(_Followed):
-    """It takes a given number of `steps` in the whole session. The script's own calls do nothing."""
+    """Its steps follow from the session's position alone. The script's own calls do nothing."""
 
-    def __init__(self, scheduler: Any, steps: int) -> None:
+    def __init__(self, scheduler: Any, steps_at: Callable[[Position], int]) -> None:
         super().__init__(scheduler)
-        self._steps = steps
+        self._steps_at = steps_at
 
     def wanted(self, at: Position) -> int:
-        return min(int(at.progress * self._steps + 1e-3), self._steps - 1)
+        return self._steps_at(at)
+
+
+def _spread(steps: int) -> Callable[[Position], int]:
+    return lambda at: min(int(at.progress * steps + 1e-3), steps - 1)
 
 
 class _Observed(_Followed):
@@ -173,7 +177,13 @@ class Schedules:
                 raise DriftlessError(f"say how often a whole run would step this {type(one).__name__}, with steps=")
             if before := self._followed.get(id(one)):
                 before.remove()
-            self._followed[id(one)] = _Registered(one, length)
+            self._followed[id(one)] = _Registered(one, _spread(length))
+
+    def prescribe(self, scheduler: Any, steps_at: Callable[[Position], int]) -> None:
+        """For a framework whose calls have no constant pace."""
+        for one in _parts(scheduler):
+            if not isinstance(one, ReduceLROnPlateau):
+                self._followed[id(one)] = _Registered(one, steps_at)
 
     def observe(self, scheduler: Any, pace: Fraction | None = None) -> None:
         """With the `pace` of a framework's calls per step, a late joiner begins at the right rate."""

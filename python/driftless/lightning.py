@@ -3,6 +3,7 @@
 import math
 from collections import Counter
 from fractions import Fraction
+from functools import partial
 from typing import Any
 
 import lightning.pytorch as lightning
@@ -12,6 +13,7 @@ from lightning.pytorch.utilities import CombinedLoader
 from driftless._errors import DriftlessError
 from driftless._framework import Callback, Run
 from driftless._rows import validation_rows
+from driftless._schedules import Position
 
 
 class DriftlessCallback(Callback, lightning.Callback):
@@ -34,8 +36,9 @@ class DriftlessCallback(Callback, lightning.Callback):
         self._run, self._passes, self._is_repeating = _run_of(trainer, pl_module), 0, False
         peer = self._open(self._run)
         for config in trainer.lr_scheduler_configs if pl_module.automatic_optimization else []:
-            if config.interval == "step" and _changes_accumulation(trainer):
-                peer._schedules.observe(config.scheduler)
+            if config.interval == "step" and (plan := _accumulation_plan(trainer)) and self._run.batches:
+                steps_at = partial(_scheduler_steps, plan, self._run.batches, config.frequency)
+                peer._schedules.prescribe(config.scheduler, steps_at)
             elif steps := 1 if config.interval == "step" else self._run.pass_steps:
                 peer._schedules.observe(config.scheduler, Fraction(1, steps * config.frequency))
         if self._is_reseeded:
@@ -115,9 +118,16 @@ class DriftlessCallback(Callback, lightning.Callback):
         self.__exit__(type(exception), exception, None)
 
 
-def _changes_accumulation(trainer: lightning.Trainer) -> bool:
+def _accumulation_plan(trainer: lightning.Trainer) -> GradientAccumulationScheduler | None:
     callbacks = trainer.callbacks  # type: ignore[attr-defined]
-    return any(isinstance(one, GradientAccumulationScheduler) for one in callbacks)
+    return next((one for one in callbacks if isinstance(one, GradientAccumulationScheduler)), None)
+
+
+def _scheduler_steps(plan: GradientAccumulationScheduler, batches: int, frequency: int, at: Position) -> int:
+    """The steps that the script alone has taken at this position, if an epoch has this many `batches`."""
+    epoch, rest = divmod(min(math.floor(at.share * at.length), at.length - 1), batches)
+    earlier = sum(math.ceil(batches / plan.get_accumulate_grad_batches(one)) for one in range(epoch))
+    return (earlier + rest // plan.get_accumulate_grad_batches(epoch)) // frequency
 
 
 def _check_settings(trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
@@ -129,7 +139,7 @@ def _check_settings(trainer: lightning.Trainer, module: lightning.LightningModul
             f"{kind.__name__} would replace the session's result by this peer's own average; leave it out, or average "
             "a copy of the model"
         )
-    if trainer.max_steps > 0 and (_changes_accumulation(trainer) or not module.automatic_optimization):
+    if trainer.max_steps > 0 and (_accumulation_plan(trainer) or not module.automatic_optimization):
         raise DriftlessError(
             "with manual optimization or a changing accumulation, max_steps does not say how many batches are trained "
             "on; give max_epochs instead, and limit_train_batches for shorter ones"

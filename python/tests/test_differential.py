@@ -11,8 +11,8 @@ from scripts import Settings
 
 # A plain loop, a hand-stepped schedule, a smaller site and min_epochs. None needs TRL.
 QUICK = [2, 7, 107, 124]
-# A schedule ran ahead of a changing accumulation.
-REGRESSIONS = [5020]
+# A schedule did not follow a changing accumulation.
+REGRESSIONS = [5020, 5109]
 FIRST = int(os.environ.get("DRIFTLESS_FIRST_SEED", 1000))
 SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in [*REGRESSIONS, *range(FIRST, FIRST + 100)])]
 
