@@ -93,8 +93,9 @@ fn products_of_16_bit_integers_are_accurate_at_any_scale_and_in_every_layout() {
     let mut random = crate::rng::stream([1; 32], 0);
     let mut draw = |len: usize, scale: f32| -> Vec<f32> {
         // Some values are outliers, as in a language model's activations.
-        let value =
-            |bits: u32| scale * (bits as i32) as f32 / 2e9 * if bits % 512 == 0 { 1000.0 } else { 1.0 };
+        let value = |bits: u32| {
+            scale * (bits as i32) as f32 / 2e9 * if bits.is_multiple_of(512) { 1000.0 } else { 1.0 }
+        };
         (0..len).map(|_| value(random.next_u32())).collect()
     };
     let line = |matrix: Matrix<'_>, row: usize| -> Vec<f64> {
