@@ -172,6 +172,12 @@ def skew() -> Findings:
     yield from run("python3", script, ROOT / "python/tests/data", f"--cells={cells}", figures=figures)
 
 
+def pretrained(task: str) -> Findings:
+    install("timm==1.1.0")
+    figures = ["^Driftless {ours}, alone {alone}, pooled {pooled}, .* sent {sent} and stored {stored} times"]
+    yield from run("python3", ROOT / "python/benchmarks/pretrained.py", task, "--seeds=1", figures=figures)
+
+
 def hub_layouts() -> Findings:
     install("datasets==5.2.0")
     yield from run("python3", ROOT / "tests/hub_layouts.py")

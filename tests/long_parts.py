@@ -14,7 +14,7 @@ import stored_runs
 from engine_checks import VALIDATION_LAYER, build_unit_tests
 from findings import Figure, Findings, run
 from needs import ROOT
-from stored_runs import DICTIONARY, PYTHON_MANUAL
+from stored_runs import DICTIONARY, PYTHON_MANUAL, SMOLLM2
 
 # A part that takes longer on two cores is split into several, which are named GROUP/PART.
 MAX_MINUTES = 15
@@ -161,6 +161,10 @@ SPEEDUP = {
         for job, peers in (("lora-8b", 4), ("lora-8b", 16), ("full-0.6b", 4))
         for suffix, (base, text) in BASES.items()
     },
+    "worth-tuning/smollm2": stored(
+        f"--from={SMOLLM2} --job=lora-8b --million-tokens=10 --peers=4 --seeds=1 --batch=1 --validation-windows=200"
+        " --tuning-halvings=2"
+    ),
     **{
         f"unequal/{job}-{name}": stored(f"{options} --speeds={speeds}", text)
         for job, (options, text) in UNEQUAL_JOBS.items()
@@ -170,8 +174,7 @@ SPEEDUP = {
         "Four real nodes finish a scale model of a LoRA job 2.5 times as fast as one, and within 25% of their plan.",
         command(
             "driftless-measure whole-job",
-            r"^(\w+) tokens: alone {alone} min, together {together} min, planned {planned} min, speedup {speedup},"
-            r" for the same loss {adjusted}",
+            r"^(\w+) tokens: alone {alone} min, together {together} min, planned {planned} min, speedup {speedup}",
         ),
         "root ip tc",
     ),
@@ -292,6 +295,14 @@ RELEASE_PARTS = {
         "micromamba",
         build_unit_tests,
     ),
+    **{
+        f"pretrained/{task}": Part(
+            "Three sites close three quarters of the gap between each site alone and pooled training.",
+            partial(checks.pretrained, task),
+            DICTIONARY,
+        )
+        for task in ("resnet", "encoder")
+    },
     "sites/accuracy": Part(
         "Three tables that nothing was tuned on are at most 0.01 below a pooled linear model and the sites alone.",
         partial(checks.sites, "flchain", "Computers", "Arrests", "--seeds=1"),

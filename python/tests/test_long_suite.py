@@ -15,6 +15,7 @@ from findings import Figure, Stale, figures_and_failures, run, within
 from long_needs import REMEDIES
 from long_parts import PARTS, QUICK_PARTS, Part
 from manual_figures import claims, claims_in, contradictions
+from needs import ROOT
 from readme_speedup import tokens_alone
 
 
@@ -37,6 +38,14 @@ def test_the_readmes_plot_shows_the_stored_runs_and_their_recorded_speedup():
     (short, above), (longer, below) = next(pair for pair in itertools.pairwise(alone) if pair[1][1] <= loss)
     equal = short * (longer / short) ** ((above - loss) / (above - below))
     assert equal / minutes == pytest.approx(record.read()["worth-real-speed/4"].figures["worth"], abs=0.1)
+
+
+def test_the_whole_jobs_speedup_follows_from_its_times_and_the_loss_of_smollm2():
+    times, loss = (record.read()[part].figures for part in ("whole-job", "worth-tuning/smollm2"))
+    saved = 30e6 / 3000 / 60 * (1 - loss["worth"] / 4)
+    speedup = f"{(times['30M alone'] - saved) / times['30M together']:.1f}"
+    assert f"speedup at {speedup}, including downloads" in (ROOT / "README.md").read_text()
+    assert f"with all downloads | 4 | {speedup} |" in (ROOT / "docs/research/benchmarks.md").read_text()
 
 
 @pytest.mark.parametrize("name", QUICK_PARTS)
