@@ -156,6 +156,12 @@ impl MappedModel {
         }
     }
 
+    /// Brings `rows` rows of `columns` parameters that are `stride` apart into the cache, as far as they are in the first one's tensor.
+    pub(crate) fn prefetch(&self, start: usize, stride: usize, rows: usize, columns: usize) {
+        let stored = self.holding(start);
+        self.bytes_of(stored).prefetch((start - stored.tensor.offset..).step_by(stride).take(rows), columns);
+    }
+
     fn bytes_of(&self, stored: &Stored) -> Encoded<'_> {
         let bytes = self.files.bytes(&stored.place);
         match &stored.format {

@@ -68,6 +68,17 @@ pub(super) fn columns(matrix: Matrix<'_>, first: usize, count: usize) -> Matrix<
     matrix.transposed().band(first, count).transposed()
 }
 
+/// Brings a mapped matrix into the cache in the order in which it is stored, which is faster than tile by tile.
+pub(super) fn prefetch(matrix: Matrix<'_>) {
+    const ROWS: usize = 64;
+    let Data::Mapped(model, start) = matrix.data else { return };
+    let Matrix { rows, columns, row_stride, .. } =
+        if matrix.column_stride == 1 { matrix } else { matrix.transposed() };
+    tasks::run((0..rows).step_by(ROWS), |first| {
+        model.prefetch(start + first * row_stride, row_stride, ROWS.min(rows - first), columns);
+    });
+}
+
 /// The matrix in f32, with the same orientation. It is copied only if it is mapped.
 pub(super) fn widen<'a>(matrix: Matrix<'a>, into: &'a mut Buffer) -> Matrix<'a> {
     let Data::Mapped(model, start) = matrix.data else { return matrix };

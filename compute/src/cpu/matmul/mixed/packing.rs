@@ -4,7 +4,7 @@
 //! with value k + ceil(D / 2), so that pairing needs no shuffles. Pairs are stored as the bits of an f32.
 
 use super::super::Matrix;
-use super::super::tiles::{columns, widen};
+use super::super::tiles::{columns, prefetch, widen};
 use super::kernel::{COLUMNS, Format, LANES, LEFT_ROW, PAIRS, ROWS};
 use crate::cpu::math::{dot, fused};
 use crate::cpu::transpose::transpose;
@@ -84,6 +84,7 @@ vectorised! {
 
 /// `into` (panels, blocks, [`RIGHT_BLOCK`], [`COLUMNS`]) = the pairs of `b`, followed by zeros, and each column's unit.
 pub(super) fn pack_right(format: Format, b: Matrix<'_>, into: &mut Buffer) {
+    prefetch(b);
     let into = into.at_least(b.columns.div_ceil(COLUMNS) * b.rows.div_ceil(DEPTH) * RIGHT_BLOCK * COLUMNS);
     let pieces = (0..b.columns).step_by(COLUMNS).flat_map(|first| {
         let panel = columns(b, first, COLUMNS.min(b.columns - first));
