@@ -33,6 +33,7 @@ mod listen;
 mod names;
 mod ports;
 mod proxy;
+mod punch;
 mod rate;
 mod reach;
 mod relays;

@@ -29,6 +29,7 @@ use super::instances::with_instance;
 use super::names::SystemNames;
 use super::ports::Tcp;
 use super::proxy::Proxy;
+use super::punch::Quic;
 use super::relays;
 use super::traffic::{Counted, CountedMuxer, Framing, Meter};
 use super::tunnel;
@@ -132,10 +133,11 @@ fn transport(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, Stre
 /// TCP with noise and yamux, and QUIC; both counted.
 fn sockets(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, StreamMuxerBox)>, ControlError> {
     let tcp = over_tcp(keypair, meter.clone(), None)?;
-    let quic = quic::tokio::Transport::new(quic_config(keypair)).map(move |(peer, connection), point| {
-        meter.quic_handshake(point.is_dialer());
-        (peer, StreamMuxerBox::new(CountedMuxer::new(connection, meter.clone())))
-    });
+    let quic =
+        Quic(quic::tokio::Transport::new(quic_config(keypair))).map(move |(peer, connection), point| {
+            meter.quic_handshake(point.is_dialer());
+            (peer, StreamMuxerBox::new(CountedMuxer::new(connection, meter.clone())))
+        });
     Ok(quic.or_transport(tcp).map(|either, _| either.into_inner()).boxed())
 }
 

@@ -49,6 +49,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval at which peers behind a relay are dialled directly. DCUtR tries only when a circuit is new.
+/// Holes are punched as often, since Linux forgets an unanswered packet after 30 s.
 const RETRY_DIRECT: Duration = Duration::from_secs(20);
 
 /// The state of the task.
@@ -67,6 +68,8 @@ struct Task {
     /// Who closed a connection at once, and was dialled again.
     dialled_again: BTreeSet<PeerKey>,
     relays: Relays,
+    /// The other IPv6 addresses of each connection's peer, if it has any.
+    siblings: BTreeMap<ConnectionId, (PeerId, Vec<Multiaddr>)>,
     /// This peer's configured external addresses.
     external: Vec<Multiaddr>,
     /// Banned peers, and until when.
@@ -111,6 +114,7 @@ pub(crate) fn spawn<'a>(
             instances: Instances::default(),
             dialled_again: BTreeSet::new(),
             relays,
+            siblings: BTreeMap::new(),
             external: config.external.clone(),
             banned: BTreeMap::new(),
             retry_direct: RETRY_DIRECT,

@@ -17,6 +17,7 @@ use crate::control::event::ControlEvent;
 use crate::control::instances::{Introduced, Opened};
 use crate::control::key::{key_of, peer_of};
 use crate::control::link::Link;
+use crate::control::punch::{punch, siblings};
 use crate::control::reach::{Reach, is_relayed, with_ip_of};
 use crate::control::swarm::PROTOCOL_VERSION;
 use crate::control::tunnel::RELAY_PROTOCOL;
@@ -149,6 +150,7 @@ impl Task {
         let Some(key) = key_of(&peer) else { return };
         let now = self.now();
         self.book.closed(key, connection, now);
+        self.siblings.remove(&connection);
         self.shared.switchboard.set_best(key, self.book.winner(&key));
         let opened = self.instances.get(connection).cloned();
         let restarted = self.instances.closed(connection);
@@ -193,6 +195,9 @@ impl Task {
         if self.retry_direct <= now {
             self.retry_direct = now + RETRY_DIRECT;
             self.dial_relayed_directly();
+            for (peer, addresses) in self.siblings.values() {
+                let _ = self.swarm.dial(punch(*peer, addresses.clone()));
+            }
         }
         for connection in self.book.take_closing(now) {
             self.swarm.close_connection(connection);
@@ -327,6 +332,11 @@ impl Task {
         }
         let mut listen = info.listen_addrs;
         listen.truncate(LISTEN_ADDRESSES);
+        let others = self.instances.get(connection_id).map(|opened| siblings(&opened.address, &listen));
+        if let Some(others) = others.filter(|others| !others.is_empty()) {
+            let _ = self.swarm.dial(punch(peer_id, others.clone()));
+            self.siblings.insert(connection_id, (peer_id, others));
+        }
         let agent = info.agent_version.chars().take(AGENT).collect();
         self.offer(ControlEvent::Identified { peer, listen, agent, observed: info.observed_addr });
     }
