@@ -52,6 +52,7 @@ pub use event::{ControlEvent, GossipId, ReplyHandle, Verdict};
 pub use handle::{Control, Dropped};
 pub use key::{key_of, peer_of};
 pub use proxy::{InvalidProxy, Proxy};
+pub use punch::siblings;
 pub use rate::{PeerRates, Rate};
 pub use reach::{Reach, both, heard, ip_of, is_relayed, relay_of, to_relay};
 pub use relays::RELAYS;

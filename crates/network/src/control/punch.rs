@@ -24,7 +24,7 @@ const ONE_PACKET: Duration = Duration::from_millis(5);
 type Inner = quic::tokio::Transport;
 
 /// The other QUIC addresses that a peer listens on in the IPv6 subnet of its `connected` one.
-pub(crate) fn siblings(connected: &Multiaddr, listen: &[Multiaddr]) -> Vec<Multiaddr> {
+pub fn siblings(connected: &Multiaddr, listen: &[Multiaddr]) -> Vec<Multiaddr> {
     let bits = |address: &Multiaddr| match address.iter().next() {
         Some(Protocol::Ip6(ip)) if Reach::of(address) == Reach::World && !is_relayed(address) => {
             Some(ip.to_bits())

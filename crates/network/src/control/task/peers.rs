@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
 use libp2p::core::ConnectedPoint;
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::behaviour::ConnectionEstablished;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, FromSwarm, NetworkBehaviour};
@@ -331,6 +332,8 @@ impl Task {
             self.use_relay(peer_id, connection_id);
         }
         let mut listen = info.listen_addrs;
+        // They come in no order, and a machine that has run for days has many temporary ones.
+        listen.sort_by_key(|address| !address.iter().any(|part| part == Protocol::QuicV1));
         listen.truncate(LISTEN_ADDRESSES);
         let others = self.instances.get(connection_id).map(|opened| siblings(&opened.address, &listen));
         if let Some(others) = others.filter(|others| !others.is_empty()) {

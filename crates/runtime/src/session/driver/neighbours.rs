@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 use super::{Driver, Members};
 use crate::session::node::Neighbourhood;
-use driftless_network::control::is_relayed;
+use driftless_network::control::{is_relayed, siblings};
 
 /// Interval between dial-back requests to one member.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 /// Rate limit for dialling a member back, since the member chooses where the packets go.
 const DIAL_AGAIN: Duration = Duration::from_secs(20);
 const ADDRESSES: usize = 2;
-/// Addresses shared per peer.
+/// Addresses shared per peer, besides its temporary ones.
 const SHARED_ADDRESSES: usize = 4;
 
 /// Returns the listen addresses of connected peers.
@@ -106,12 +106,16 @@ pub(super) fn introduce(
 }
 
 /// The first addresses of a peer, with room kept for those through relays: they are the only way to a peer that accepts no
-/// connections.
+/// connections. Its other temporary IPv6 addresses follow, since a firewall must be opened for the one that it dials from.
 fn to_share(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
+    let mut temporary = addresses.first().map_or(Vec::new(), |seen| siblings(seen, &addresses));
     let (relayed, mut shared): (Vec<_>, Vec<_>) = addresses.into_iter().partition(is_relayed);
     shared.truncate(SHARED_ADDRESSES - relayed.len().min(SHARED_ADDRESSES / 2));
     shared.extend(relayed);
     shared.truncate(SHARED_ADDRESSES);
+    temporary.retain(|address| !shared.contains(address));
+    shared.extend(temporary);
+    shared.truncate(limits::ADDRESSES);
     shared
 }
 
@@ -139,5 +143,14 @@ mod tests {
         assert_eq!(kinds(8, 1), [false, false, false, true]);
         assert_eq!(kinds(8, 3), [false, false, true, true]);
         assert_eq!(kinds(0, 5), [true; 4]);
+    }
+
+    #[test]
+    fn an_introduction_has_every_temporary_address() {
+        let hosts = ["2a00::2", "192.168.1.2", "2a00::3", "2a00::4"]
+            .map(|ip| ip.parse::<std::net::IpAddr>().unwrap());
+        let all: Vec<_> =
+            hosts.iter().flat_map(|ip| driftless_network::control::both((*ip, 7).into())).collect();
+        assert_eq!(to_share(all.clone()), [0, 1, 2, 3, 4, 6].map(|at| all[at].clone()));
     }
 }

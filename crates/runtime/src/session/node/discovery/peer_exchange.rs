@@ -24,8 +24,6 @@ use driftless_network::control::Control;
 
 /// Target number of connected members, in addition to the voters.
 const ENOUGH: usize = 8;
-/// Addresses of one peer that are dialled.
-const ADDRESSES: usize = 4;
 /// Interval between requests while below the target.
 const EVERY: Duration = Duration::from_secs(5);
 /// Ticks between retries of the invitation's addresses after `TRIES` failures, or while only non-members are
@@ -136,7 +134,7 @@ impl PeerExchange {
     fn meet(&self, introduction: &Introduction, by: PeerKey) {
         let parsed = introduction.addresses.iter().filter_map(|text| text.parse::<Multiaddr>().ok());
         let near = Neighbourhood::new(&self.control, self.router.seen(&by));
-        let addresses = near.of(parsed.take(ADDRESSES).collect());
+        let addresses = near.of(parsed.collect());
         if !self.members.knows(&introduction.peer) {
             // Nothing tells when a follower has left for good, so it is not redialled.
             addresses.into_iter().for_each(|address| self.control.dial(address, Some(introduction.peer)));
