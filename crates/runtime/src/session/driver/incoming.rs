@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Admittance;
 use driftless_protocol::session::event::Input;
 use driftless_protocol::session::message::Message;
 
@@ -55,6 +56,14 @@ impl Driver {
         }
     }
 
+    fn check_invitation(&mut self, from: PeerKey, shown: &Admittance) {
+        let is_valid = self.parts.members.invite(from, shown, &self.session.state().control);
+        // In other sessions a hello follows, which is answered.
+        if is_valid && self.parts.members.checks_invitations() && !self.addresses.has_greeted(&from) {
+            self.greet(from);
+        }
+    }
+
     fn message(&mut self, from: PeerKey, bytes: &[u8], gossip: Option<GossipId>) {
         let message = Message::from_bytes(bytes);
         let gossiped = gossip.is_some();
@@ -74,12 +83,10 @@ impl Driver {
             Ok(message) if !may_come_unasked(&message, gossiped) => {
                 tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
             }
-            Ok(Message::Show(shown)) => {
-                let is_valid = self.parts.members.invite(from, &shown, &self.session.state().control);
-                // In other sessions a hello follows, which is answered.
-                if is_valid && self.parts.members.checks_invitations() && !self.addresses.has_greeted(&from) {
-                    self.greet(from);
-                }
+            Ok(Message::Show(shown)) => self.check_invitation(from, &shown),
+            // A ban makes this peer forget an invitation, and its holder may not notice that. It repeats this request.
+            Ok(Message::Join(join)) if !gossiped && !self.parts.members.hears(&from) => {
+                join.content.admittance.iter().for_each(|shown| self.check_invitation(from, shown));
             }
             Ok(_) if !self.parts.members.hears(&from) => {
                 tracing::debug!(from = %from.short(), "ignoring the message of a peer without an invitation");
