@@ -1,7 +1,7 @@
 """Train one PyTorch model across machines over ordinary internet links.
 
     with driftless.create("cats", model, optimizer, dataset_size=len(dataset), batch_size=32, epochs=3) as peer:
-        print(peer.invitation)  # elsewhere: with driftless.join(invitation, model, optimizer) as peer:
+        print(peer.invitation)  # other peers begin with driftless.join(invitation, model, optimizer) instead
         for x, y in peer.batches(dataset):
             loss = criterion(model(x), y)
             optimizer.zero_grad(); loss.backward(); optimizer.step()

@@ -138,7 +138,10 @@ fn a_friend_downloads_the_model_before_the_creator_has_it() {
     };
 
     let mut creator = start("creator", "stalling", &new);
-    let mut friend = start("friend", "working", &join(&mut creator));
+    let joining = join(&mut creator);
+    let invited = Outcome::of(&mut command(home, "creator", "invite")).object();
+    assert_eq!(format!("join {}", invited["invitation"].as_str().unwrap()), joining);
+    let mut friend = start("friend", "working", &joining);
     let weights =
         home.join(format!("friend.hf/hub/models--friends--base/snapshots/{COMMIT}/model.safetensors"));
     program::eventually("the friend's download", || weights.exists().then_some(()));

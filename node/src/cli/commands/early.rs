@@ -49,8 +49,12 @@ impl Announced {
         let addresses = verdict.exposure.addresses.iter().map(ToString::to_string).collect();
         let invitation = Invitation::early(Hash(random_seed()?), identity::own(&home)?.key(), addresses);
         let (text, folder) = (invitation.to_text()?, Scratch::create(home.path())?);
-        let early =
-            EarlyInvitation::announce(invitation, folder.path(), EarlyAnswer::Preparing { model, bytes })?;
+        let early = EarlyInvitation::announce(
+            invitation,
+            (name, &text),
+            folder.path(),
+            EarlyAnswer::Preparing { model, bytes },
+        )?;
         output.result(&json!({ "event": "early_invitation", "name": name, "invitation": text }), || {
             format!("Others can join {name} now, and download the model at the same time:\n\n  driftless join {text}\n")
         });

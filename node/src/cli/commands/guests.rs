@@ -21,7 +21,7 @@ use crate::terminal::output::Output;
 use crate::terminal::report::short;
 use driftless_runtime::offline::{self, Offline};
 use driftless_runtime::session::admissions::InvitationBook;
-use driftless_runtime::session::node::InvitationOptions;
+use driftless_runtime::session::node::{InvitationOptions, announced_invitation};
 use driftless_runtime::session::readers::is_follower_ticket;
 use driftless_runtime::store::Folder;
 
@@ -129,7 +129,13 @@ pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) 
         verdict => Some(verdict?),
     };
     let question = Question { guest: restrictions, group: *group_size, ..about(Verb::Invite, which) };
-    for object in &mut ask(&folder, question).await? {
+    let is_plain = restrictions.is_none() && group_size.is_none();
+    let early = announced_invitation(&folder, which.session.as_deref()).filter(|_| is_plain);
+    let mut answer = match (ask(&folder, question).await, early) {
+        (Err(_), Some(text)) => vec![Map::from_iter([("invitation".into(), text.into())])],
+        (answer, _) => answer?,
+    };
+    for object in &mut answer {
         object.extend(verdict.as_ref().map(|verdict| ("reach".into(), verdict.with_reason().into())));
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {

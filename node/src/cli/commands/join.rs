@@ -382,6 +382,11 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
 pub(crate) fn read_invitation(argument: &str) -> Result<String, CommandError> {
     let text = read_text(argument)?;
     let bare = text.trim_start().strip_prefix("driftless join ").map(str::to_owned);
+    if bare.as_ref().is_some_and(|words| words.contains(" --")) {
+        let reason =
+            "this is a whole command with options: run it yourself, or save only its invitation in the file";
+        return Err(CommandError::Usage(reason.into()));
+    }
     Ok(bare.unwrap_or(text))
 }
 

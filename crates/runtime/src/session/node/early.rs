@@ -37,6 +37,8 @@ struct Record {
     /// What the invitation has in place of a session's ID.
     alias: Hash,
     answer: EarlyAnswer,
+    /// The session's name and the early invitation's text, until the session exists.
+    announced: Option<(String, String)>,
 }
 
 impl Record {
@@ -69,6 +71,12 @@ pub fn early_answer(home: &Folder, alias: Hash) -> EarlyAnswer {
     found.map_or(EarlyAnswer::Unknown, |(_, record)| record.answer)
 }
 
+/// The early invitation of the session with this `name`, or of any session, that a command is still preparing.
+pub fn announced_invitation(home: &Folder, name: Option<&str>) -> Option<String> {
+    let mut announced = records(home).into_iter().filter_map(|(_, record)| record.announced);
+    announced.find(|(own, _)| name.is_none_or(|name| name == own)).map(|(_, text)| text)
+}
+
 /// The folder for a reply to an early invitation.
 pub fn folder_for_early(home: &Folder, reply: &Reply) -> Option<SessionFolder> {
     records(home).into_iter().rfind(|(_, record)| reply.is_for(record.alias)).map(|(folder, _)| folder)
@@ -76,7 +84,8 @@ pub fn folder_for_early(home: &Folder, reply: &Reply) -> Option<SessionFolder> {
 
 /// Records in a `session`'s folder that an `early` invitation stands for this `invitation`.
 pub fn resolve_early(session: &SessionFolder, early: &Invitation, invitation: &str) -> Result<(), NodeError> {
-    Record { alias: early.session, answer: EarlyAnswer::Ready(invitation.into()) }.write(session)
+    Record { alias: early.session, answer: EarlyAnswer::Ready(invitation.into()), announced: None }
+        .write(session)
 }
 
 /// An early invitation whose session is being prepared.
@@ -88,9 +97,15 @@ pub struct EarlyInvitation {
 
 impl EarlyInvitation {
     /// `folder` is a temporary one, directly in the data folder.
-    pub fn announce(invitation: Invitation, folder: &Path, answer: EarlyAnswer) -> Result<Self, NodeError> {
+    pub fn announce(
+        invitation: Invitation,
+        (name, text): (&str, &str),
+        folder: &Path,
+        answer: EarlyAnswer,
+    ) -> Result<Self, NodeError> {
         let folder = SessionFolder::at(folder);
-        Record { alias: invitation.session, answer }.write(&folder)?;
+        Record { alias: invitation.session, answer, announced: Some((name.into(), text.into())) }
+            .write(&folder)?;
         let lock = File::open(folder.path().join(FILE)).and_then(|file| file.lock_shared().map(|()| file));
         Ok(EarlyInvitation { invitation, folder, _lock: lock.map_err(NodeError::Thread)? })
     }
@@ -156,7 +171,8 @@ mod tests {
         let invitation = Invitation::early(Hash([7; 32]), PeerKey([1; 32]), Vec::new());
         let (alias, answer) =
             (invitation.session, EarlyAnswer::Preparing { model: "a/b@c".into(), bytes: 9 });
-        let early = EarlyInvitation::announce(invitation, temporary.path(), answer.clone()).unwrap();
+        let early =
+            EarlyInvitation::announce(invitation, ("job", "text"), temporary.path(), answer.clone()).unwrap();
         assert_eq!(early_answer(&home, alias), answer);
         assert_eq!(early_answer(&home, Hash([7; 32])), EarlyAnswer::Unknown);
         drop(early);

@@ -64,7 +64,9 @@ pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub use discovery::replies::Reply;
 pub use discovery::stun::{Nat, StunServer};
 pub use discovery::tried::{private_addresses_note, target_of};
-pub use early::{EarlyAnswer, EarlyInvitation, early_answer, folder_for_early, resolve_early};
+pub use early::{
+    EarlyAnswer, EarlyInvitation, announced_invitation, early_answer, folder_for_early, resolve_early,
+};
 pub use error::NodeError;
 pub use folder::create_folder;
 pub use folder::{SessionFiles, genesis_state};
