@@ -145,15 +145,6 @@ UNEQUAL_JOBS = {
     "scratch": ("--model=llama:2-2-32-32 --tokens-per-second=2000 --tuning-halvings=2", DICTIONARY),
 }
 SPEEDUP = {
-    "readme/alone-16": Part(
-        "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_speedup.alone
-    ),
-    "readme/crowd": Part(
-        "Four real nodes on home links have the speedup that the README states, as the median of three runs.",
-        readme_speedup.four_peers,
-        "root ip /dev/net/tun",
-        minutes=28,
-    ),
     **{f"worth/{peers}": stored(f"--threads=3 --peers={peers}") for peers in (4, 16, 64)},
     **{f"worth-real-speed/{peers}": stored(f"{REAL_SPEED} --peers={peers} --spread=1") for peers in (4, 16)},
     **{
@@ -240,7 +231,6 @@ SITES_AND_SCRIPTS = {
     "scripts/differential": Part(
         "100 new seeded scripts train with Driftless as they do alone, or are refused.", checks.differential
     ),
-    "torchft": Part("Driftless and torchft have their published traffic and losses.", engines.torchft, "root ip tc"),
 }
 
 PROGRAM = {
@@ -312,6 +302,16 @@ RELEASE_PARTS = {
         checks.exports,
         "micromamba",
     ),
+    "readme/alone-16": Part(
+        "One machine trains the tutorial's model, as the baseline of `readme/crowd`.", readme_speedup.alone
+    ),
+    "readme/crowd": Part(
+        "Four real nodes on home links have the speedup that the README states, as the median of three runs.",
+        readme_speedup.four_peers,
+        "root ip /dev/net/tun",
+        minutes=28,
+    ),
+    "torchft": Part("Driftless and torchft have their published traffic and losses.", engines.torchft, "root ip tc"),
     "pytorch-speed": Part(
         "One thread has its published speed, relative to PyTorch. It downloads SmolLM2.", engines.against_pytorch
     ),
