@@ -288,7 +288,9 @@ impl Driver {
             self.reporter.reported = wait.as_ref().map(|wait| wait.matter);
         }
         if let Event::Joined { .. } = event {
+            // A short session may end before the next regular exchange, and its voters would lack this name.
             self.exchange.hurry();
+            self.exchange_credit();
         }
         let has_other_members =
             self.parts.roster.borrow().members.len() != self.session.state().control.members.len();
