@@ -222,7 +222,7 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// Passes the bytes of [`Engine::save`] to `put` in pieces.
+    /// Passes the bytes of `Engine::save` to `put` in pieces.
     ///
     /// # Errors
     /// Fails if the GPU is lost.
@@ -242,10 +242,10 @@ impl Engine {
         self.load_from(bytes.len(), checkpoint::reader(bytes))
     }
 
-    /// As [`Engine::load`] for a checkpoint of `length` bytes, which `read` copies from an offset on.
+    /// As `Engine::load` for a checkpoint of `length` bytes, which `read` copies from an offset on.
     ///
     /// # Errors
-    /// Those of [`Engine::load`] and of `read`.
+    /// Those of `Engine::load` and of `read`.
     pub fn load_from<E: From<CheckpointError>>(
         &mut self,
         length: usize,

@@ -187,7 +187,7 @@ impl Trainer {
         self.engine.write(range, values);
     }
 
-    /// See [`Engine::save`].
+    /// See `Engine::save`.
     ///
     /// # Errors
     /// Fails if the GPU is lost.
@@ -195,7 +195,7 @@ impl Trainer {
         self.engine.save()
     }
 
-    /// See [`Engine::load`].
+    /// See `Engine::load`.
     ///
     /// # Errors
     /// Fails if `bytes` is not a checkpoint of this model. The engine is then unchanged.

@@ -1,7 +1,7 @@
 //! A deterministic simulator for Driftless. It runs the real protocol in virtual time.
 //!
 //! All peers of a [`World`] (one simulation) run on one thread. Their networks, disks, engines and faults are simulated,
-//! and one seed decides everything. The [`checkers`] test every invariant at every step, and a [`Violation`] names the seed,
+//! and one seed decides everything. The `checkers` test every invariant at every step, and a [`Violation`] names the seed,
 //! time, peer and height.
 //!
 //! Describe a simulation with a [`Setup`], or in TOML as a [`scenario`] (see `docs/research/scenarios.md`). [`search`] generates

@@ -245,7 +245,7 @@ impl CpuEngine {
         self.base = Base::Floats(base);
     }
 
-    /// As [`CpuEngine::set_base`], for a model that stays in its file.
+    /// As `CpuEngine::set_base`, for a model that stays in its file.
     ///
     /// # Panics
     /// If `base` has the wrong number of parameters.

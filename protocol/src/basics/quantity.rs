@@ -63,7 +63,7 @@ pub(crate) fn span(text: &str) -> Result<Span, String> {
         .ok_or_else(|| format!("expected a duration such as \"60s\", \"500ms\" or \"10min\", found {text:?}"))
 }
 
-/// A [`span`], or a plain number of `unit`s.
+/// A `span`, or a plain number of `unit`s.
 pub fn span_in(unit: Span, text: &str) -> Result<Span, String> {
     scaled(text, unit.0).map_or_else(|| span(text), |micros| Ok(Span(micros)))
 }

@@ -1,6 +1,6 @@
 //! Aggregates a slot's contributions into one update, with optional norm clipping.
 //!
-//! The weighted mean is here; the Byzantine-robust rules are in [`robust`].
+//! The weighted mean is here; the Byzantine-robust rules are in `robust`.
 //!
 //! Source: the weighted mean of Douillard et al. 2025, arXiv 2501.18512, equation 2. Weighting by
 //! tokens, clipping and capped weights are ours.

@@ -79,7 +79,7 @@ pub enum Method {
     /// Li et al. 2024, arXiv 2309.14675.
     #[serde(rename = "fedcompass")]
     FedCompass(FedCompass),
-    /// Ours: [`tern_loco`].
+    /// Ours: `tern_loco`.
     #[serde(rename = "tern-loco")]
     TernLoCo(TernLoCo),
     /// Reddi et al. 2021, arXiv 2003.00295, with one local step.

@@ -17,7 +17,7 @@ impl Method {
     /// A batch of steps is replayed instead (`OneByte::replay`): it is more than one sum.
     ///
     /// # Panics
-    /// If `arrays` are not [`Method::arrays`] many, or differ in length.
+    /// If `arrays` are not `Method::arrays` many, or differ in length.
     pub fn outer_step(
         &self,
         threads: Threads,
@@ -42,7 +42,7 @@ impl Method {
     /// members' g_j.
     ///
     /// # Panics
-    /// If `arrays` are not [`Method::arrays`] many, or differ in length.
+    /// If `arrays` are not `Method::arrays` many, or differ in length.
     pub fn step(&self, arrays: &mut [Vec<f32>], agreed: Option<&[f32]>) {
         match (self, agreed) {
             (Method::Co2(method), mean) => method.step(arrays, mean),

@@ -146,7 +146,7 @@ impl Compute {
     /// Checks that the selected device can train the model.
     ///
     /// # Errors
-    /// Those of [`Compute::engine`], except for lack of memory.
+    /// Fails if a GPU was chosen, and the GPU engine does not train this kind of model.
     pub fn check(&self, shape: &Shape) -> Result<(), EngineError> {
         match &self.device {
             Device::Gpu(_) if !GpuEngine::trains(shape) => Err(EngineError::NotOnGpu { model: shape.name() }),

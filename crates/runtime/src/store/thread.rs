@@ -1,7 +1,7 @@
 //! Runs a session's store on its own thread, in the order of the session's outputs.
 //!
 //! A full disk blocks all later records. The write is retried until there is space, and
-//! [`StoreThread::trouble`] reports the error in the meantime.
+//! `StoreThread::trouble` reports the error in the meantime.
 
 use std::collections::BTreeSet;
 use std::thread::JoinHandle;

@@ -7,9 +7,9 @@
 //! | paper | here |
 //! |---|---|
 //! | L, L_i | `whole`, `each` |
-//! | L_QM, L_AM | [`Smoothness::quadratic_mean`], [`Smoothness::arithmetic_mean`] |
+//! | L_QM, L_AM | `Smoothness::quadratic_mean`, `Smoothness::arithmetic_mean` |
 //! | alpha, of the compressor | `alpha`: k / n for the k largest of n |
-//! | xi(alpha) | [`xi`] |
+//! | xi(alpha) | `xi` |
 //! | p | `participation`: the probability that a member is counted in a slot |
 
 /// The number of grid points at which s and rho are tried.

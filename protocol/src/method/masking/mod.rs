@@ -16,7 +16,7 @@
 //! and [`threshold`] is so high that showing different sums to different sites does not isolate any of
 //! them.
 //!
-//! Under rules 6 the sites use keys that exist for one round only ([`Round::with_round_keys`]). Under
+//! Under rules 6 the sites use keys that exist for one round only (`Round::with_round_keys`). Under
 //! rules 5 they use their identity keys, and a simple majority of shares recovers a seed.
 
 mod fixed_point;

@@ -9,16 +9,16 @@
 //!
 //! # Call contract
 //!
-//! 1. [`Consensus::start_height`] with the parent of the block to decide, then, after a restart only,
-//!    [`Consensus::replay`] with the log, before anything else.
-//! 2. [`Consensus::enter`] when a slot can close, its deadline or the heartbeat passed. A valid proposal
+//! 1. `Consensus::start_height` with the parent of the block to decide, then, after a restart only,
+//!    `Consensus::replay` with the log, before anything else.
+//! 2. `Consensus::enter` when a slot can close, its deadline or the heartbeat passed. A valid proposal
 //!    or vote enters the height by itself.
 //! 3. Feed messages as they come, also relayed ones: a vote is judged by its signature, not by who
-//!    delivered it. Answer [`ConsensusOutput::NeedBlock`] with [`Consensus::value_ready`] and
-//!    [`ConsensusOutput::CheckBlock`] with [`Consensus::validity`].
-//! 4. After every call act on [`Consensus::poll_output`] until it returns `None`, in order. After
+//!    delivered it. Answer [`ConsensusOutput::NeedBlock`] with `Consensus::value_ready` and
+//!    [`ConsensusOutput::CheckBlock`] with `Consensus::validity`.
+//! 4. After every call act on `Consensus::poll_output` until it returns `None`, in order. After
 //!    [`ConsensusOutput::Persist`] with `sync` nothing may leave before the log is durable. Call
-//!    [`Consensus::handle_timeout`] at [`Consensus::next_timeout`].
+//!    `Consensus::handle_timeout` at `Consensus::next_timeout`.
 //! 5. On [`ConsensusOutput::Decided`], or on a certified block from elsewhere: make it durable, cut the
 //!    log, apply it, `start_height` for the next. A statement of a decided height deserves the certified
 //!    block as its answer; this adapter is past it.
