@@ -70,8 +70,13 @@ impl Disk {
     fn write(&mut self, written: Written, sync: bool) {
         self.tail.push(written);
         if sync {
-            std::mem::take(&mut self.tail).into_iter().for_each(|written| self.durable.receive(written));
+            self.sync();
         }
+    }
+
+    /// Makes everything that was written durable.
+    pub(crate) fn sync(&mut self) {
+        std::mem::take(&mut self.tail).into_iter().for_each(|written| self.durable.receive(written));
     }
 
     /// What a copy of all files holds.

@@ -159,10 +159,12 @@ impl World {
     }
 
     /// What a peer's disk holds, read again while it runs.
-    fn reload(&self, peer: usize) -> Result<Box<Recovered>, String> {
+    fn reload(&mut self, peer: usize) -> Result<Box<Recovered>, String> {
         if self.peers[peer].unreadable {
             return Err("input/output error".into());
         }
+        // The store does this too. Otherwise the vote log would go on after records that its replay has not seen.
+        self.peers[peer].disk.sync();
         let mut recovered = self.peers[peer].disk.recover();
         let genesis = || Snapshot { block: None, state: self.genesis.clone() };
         recovered.snapshot = Some(recovered.snapshot.take().unwrap_or_else(genesis));

@@ -200,3 +200,8 @@ fn a_finding_is_shrunk_to_what_it_takes() {
     assert_eq!(left, (Some(1), Some(vec![before]), Some(vec![])));
     assert!(try_out(&cut.of(&draw)).is_err());
 }
+
+#[test]
+fn a_voter_that_has_rebuilt_its_state_and_then_crashes_replays_its_vote_log() {
+    assert_eq!(try_out(&Draw::new(262_449_853)), Ok(()));
+}
