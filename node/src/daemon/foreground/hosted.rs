@@ -28,6 +28,8 @@ use driftless_runtime::store::{Pause, SessionFolder};
 const LONG_PAUSE: Duration = Duration::from_secs(300);
 /// How often such a session returns the memory that it has freed while it applied blocks.
 const TRIM_EVERY: Duration = Duration::from_secs(10);
+/// The interval between two attempts to start a session again on a full disk.
+const ROOM_AGAIN: Duration = Duration::from_secs(10);
 /// The least that a disk writes for one sync.
 const DISK_BLOCK: u64 = 4096;
 
@@ -49,6 +51,8 @@ pub(super) struct Hosted {
     least_memory: (u64, u64),
     /// Whether its engine has to start again, as under a new memory limit.
     pub must_restart: bool,
+    /// When a full disk last kept it from starting again, unless it has started since.
+    pub lacked_room: Option<Instant>,
     /// The user's own pause.
     pub pause: Option<Pause>,
     /// What keeps it from training, and since when.
@@ -108,6 +112,7 @@ impl Hosted {
                 planner::memory_without_engine(&manifest, 1).held(),
             ),
             must_restart: false,
+            lacked_room: None,
             manifest,
             folder: folder.clone(),
             pause: folder.pause(),
@@ -202,8 +207,13 @@ impl Hosted {
                 advice: "`driftless resume` resumes training".into(),
             }
         });
+        let full = self.lacked_room.filter(|at| at.elapsed() < ROOM_AGAIN).map(|_| Hold {
+            pause: Pause::Offline,
+            what: "the disk is full".into(),
+            advice: "training resumes when there is free space".into(),
+        });
         let since = self.hold.as_ref().map_or_else(Instant::now, |(_, since)| *since);
-        let hold = own.into_iter().chain(limit).min_by_key(|hold| hold.pause != Pause::Offline);
+        let hold = own.into_iter().chain(limit).chain(full).min_by_key(|hold| hold.pause != Pause::Offline);
         self.hold = hold.map(|hold| (hold, since));
     }
 
@@ -237,6 +247,7 @@ impl Hosted {
         }
         let earlier = self.seconds();
         self.began.get_or_insert_with(Instant::now);
+        self.lacked_room = None;
         let (control, status, fixed) =
             (handle.control(), handle.status.clone(), (options.caps, options.writes_per_day));
         // The stored pause may have changed since the session read it, which `steer` corrects.

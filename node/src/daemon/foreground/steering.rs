@@ -22,7 +22,7 @@ use crate::terminal::tensorboard::EventFile;
 use driftless_runtime::engine::budget::{limit_memory, need_of};
 use driftless_runtime::engine::throttle::limit_cores;
 use driftless_runtime::offline::verify;
-use driftless_runtime::session::node::{SessionOptions, SessionStatus};
+use driftless_runtime::session::node::{NodeError, SessionOptions, SessionStatus};
 use driftless_runtime::store::{self, SessionFolder};
 
 /// The interval between two readings of the machine's state.
@@ -173,6 +173,15 @@ impl Foreground {
     pub(crate) async fn open(&mut self, session: Hash) -> Result<SessionStatus, CommandError> {
         self.steer().await;
         let started = self.start_session(session).await;
+        self.settle_start(session, started).await
+    }
+
+    /// Answers the requests that have waited for a start, and removes the session if that has failed.
+    async fn settle_start(
+        &mut self,
+        session: Hash,
+        started: Result<SessionStatus, CommandError>,
+    ) -> Result<SessionStatus, CommandError> {
         let deferred = self.sessions.get_mut(&session).map(|hosted| std::mem::take(&mut hosted.deferred));
         if started.is_err() {
             self.sessions.remove(&session);
@@ -184,6 +193,26 @@ impl Foreground {
             }
         }
         started
+    }
+
+    /// Like [`Foreground::open`] for a session that was only interrupted. On a full disk, it waits offline.
+    async fn reopen(&mut self, session: Hash) -> Result<(), CommandError> {
+        self.steer().await;
+        let started = self.start_session(session).await;
+        match (&started, self.sessions.get_mut(&session)) {
+            (Err(CommandError::Node(NodeError::Store(error))), Some(hosted))
+                if error.is_full() && !hosted.is_ending =>
+            {
+                let is_news = hosted.lacked_room.replace(Instant::now()).is_none();
+                let is_awaited = !hosted.deferred.is_empty();
+                self.steer().await;
+                if is_news || is_awaited {
+                    self.closed(session).await;
+                }
+                Ok(())
+            }
+            _ => self.settle_start(session, started).await.map(drop),
+        }
     }
 
     /// Like [`Foreground::open`], unless the session must stay offline.
@@ -252,7 +281,7 @@ impl Foreground {
             }
             let name =
                 self.sessions.get(&session).map(|hosted| (hosted.id.clone(), hosted.name().to_owned()));
-            if let (Err(error), Some((id, name))) = (self.open(session).await, name) {
+            if let (Err(error), Some((id, name))) = (self.reopen(session).await, name) {
                 self.say(Line {
                     session: Some(id),
                     ..Line::new(Report::Error { text: format!("{name}: {error}") })
