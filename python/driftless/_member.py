@@ -28,6 +28,7 @@ from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
 from driftless._simulation import simulated_peer
 from driftless._staging import Staging
+from driftless._unread import UnreadSteps
 from driftless._validation import Metrics
 from driftless._withheld import Withheld
 
@@ -63,8 +64,6 @@ class Member:
         self._last_loss, self.rate_factor = 0.0, 1.0
         self._skipped = 0
         self.unsent_steps = 0
-        # Whether no step has been taken since the node last read parameters.
-        self.has_just_sent = True
         self._metrics: Metrics | None = None
         # Whether the script has read the pooled metrics, and whether those of its final report have yet to arrive.
         self._are_metrics_used = self._is_answer_due = False
@@ -91,6 +90,7 @@ class Member:
             self._drift = Drift([own[one["name"]] for one in self.description["tensors"]], optimizers)
             averaged = [own[one["name"]] for one in self.description.get("statistics", [])]
             self._normalization = Normalization(parameters.model, averaged, self.group, marker)
+        self.unread = UnreadSteps(parameters, self._drift)
 
     def keep_rest(self) -> None:
         """Stores the tensors that `driftless export` cannot get from the session."""
@@ -131,7 +131,7 @@ class Member:
                     return command, is_written
                 case "read":
                     self.unsent_steps *= command["start"] > 0
-                    self.has_just_sent = True
+                    self.unread.read((command["start"], command["end"]))
                     self._staging.read(command["start"], command["end"], self._send)
                 case "write" | "add" as kind:
                     self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")
@@ -241,16 +241,6 @@ class Member:
         for scale in self._scales:
             scale.warm_up()
 
-    def keep(self) -> Callable[[], None]:
-        """Returns a function that takes back the steps from now on."""
-        put_back = self._parameters.keep()
-
-        def take_back() -> None:
-            put_back()
-            self._drift.forget()
-
-        return take_back
-
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
         if self._withheld is not None:
@@ -264,7 +254,7 @@ class Member:
             # A GradScaler has skipped the step.
             self._parameters.repair_statistics()
             means = array("f", (mean if math.isfinite(mean) else self._last_loss for mean in means))
-        self._last_loss, self.has_just_sent = means[-1], False
+        self._last_loss = means[-1]
         self._normalization.after_steps(len(means))
         self._send({"request": "losses"}, means.tobytes())
 

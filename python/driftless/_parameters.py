@@ -319,6 +319,11 @@ class Parameters:
         if differences:
             raise DriftlessError("\n  ".join(["this model is not the session's:", *differences]))
 
+    @property
+    def length(self) -> int:
+        """The values of the flat array."""
+        return max(self._ends, default=0)
+
     def pieces(self, start: int, end: int) -> Iterator[tuple[torch.Tensor, slice]]:
         """The tensors that a range of the flat array covers, each with its part of that range."""
         index, tensors = bisect.bisect_right(self._ends, start), self.exchanged()

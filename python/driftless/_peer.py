@@ -162,8 +162,6 @@ class Peer:
         self._max_taken = math.inf
         self._passes = 0
         self._position: Position | None = None
-        # This is set while the steps before the end have too few rows for an update.
-        self._take_back: Callable[[], None] | None = None
         # While the model has the certified weights, this puts the peer's own back.
         self._give_back: Callable[[], None] | None = None
         self._rows = 0
@@ -533,6 +531,7 @@ class Peer:
         is_last = self._taken + 1 == self._max_taken or self._step_of(self._progress) + 1 == self._total_steps
         self._taken += 1
         self._member.unsent_steps += 1
+        self._member.unread.step()
         # The output of a compiled model may be overwritten by its next run.
         self._last_loss = value.reshape(()).clone()
         self._finish_step()
@@ -547,8 +546,7 @@ class Peer:
             self._warn("this site has spent its opacus_limit, so it sends nothing more")
             self._close(None)
         elif not self._steps:
-            if self._take_back is not None:
-                self._take_back()
+            if self._member.unread.take_back():
                 self._version = self._parameters.version()
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
@@ -570,6 +568,11 @@ class Peer:
         while not self._is_closed and (self._steps or self._take_order()):
             if self._steps_left() > 0:
                 return True
+            if self._is_site and self._member.unread.are_fewer(self._required_rows / self._samples_per_step):
+                # The end has moved into this round. A trainer that cannot complete the round must not send it.
+                if self._taken >= self._max_taken:
+                    self._close(None)
+                return not self._is_closed
             if (progress := self._steps[0][0]) < _NEARLY_DONE:
                 raise DriftlessError(
                     f"the trainer has run out of steps at {progress:.0%} of the session. Run it again without a "
@@ -715,9 +718,8 @@ class Peer:
             self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
             self._upcoming = self._shares(order["upcoming"], per_step)
             # The ten-record rule also holds for the steps between the last exchange and the end.
-            is_short = self._is_site and 0 < self._steps_left() * self._samples_per_step < self._required_rows
-            is_dropped = is_short and (self._member.has_just_sent or self._take_back is not None)
-            self._take_back = self._member.keep() if is_dropped else None
+            if self._is_site and 0 < self._steps_left() * self._samples_per_step < self._required_rows:
+                self._member.unread.keep()
         return order is not None
 
     def _following(self) -> Iterator[Indices]:

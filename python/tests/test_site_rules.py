@@ -3,17 +3,19 @@
 import array
 import copy
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 import torch
-from helpers import command, in_background
+from helpers import command, create, in_background
 from safetensors.torch import load_file
 from torch import nn
 from torch.nn.functional import mse_loss
 from torch.utils.data import TensorDataset
 
 import driftless
+from driftless._staging import Staging
 
 
 def configure(folder, rules):
@@ -128,3 +130,35 @@ def test_every_site_is_warned_of_one_in_another_unit_which_does_little_harm(is_m
     # Pooled training would scale the weights by 1 + 17 / 21, and so have an error of 0.65 times their square.
     x, y = rows(2000)
     assert mse_loss(trained(x), y) < 0.65 * truth.square().sum() / 4
+
+
+@pytest.mark.parametrize(("stop_at", "moved_at"), [(100_000, 11), (100_000, 13), (16 * 13, None)])
+def test_no_fragment_leaves_with_too_few_rows_at_the_end(folders, monkeypatch, stop_at, moved_at):
+    """The weights and the buffer are sent at different steps, and both count the steps that they cover."""
+    configure(folders[0], "require-rows = 80")
+    model = nn.Linear(4, 1, bias=False)
+    model.register_buffer("steps", torch.zeros(1))
+    nn.init.zeros_(model.weight)
+    optimizer = torch.optim.SGD(model.parameters(), 1)
+    counters, read = {0: model.weight, 4: model.steps}, Staging.read
+    sent = {start: [0] for start in counters}
+
+    def recording(staging, start, *rest):
+        if start in counters:
+            sent[start].append(round(counters[start].mean().item()))
+        return read(staging, start, *rest)
+
+    monkeypatch.setattr(Staging, "read", recording)
+    options = {"batch_size": 16, "period": 5, "epochs": None, "stop_at": stop_at, "shared_buffers": ["steps"]}
+    # Slow steps are ordered one by one, so the script learns of a new end at once.
+    with create(folders[0], model, optimizer, private=True, least_step=300_000, **options) as peer:
+        for step, _ in enumerate(peer.steps(512), 1):
+            if step == moved_at:
+                command(folders[0], "change", f"--end={16 * step}")
+            model.steps += 1
+            model.weight.grad = -torch.ones(1, 4)
+            optimizer.step()
+            peer.step(1.0)
+    assert peer.is_complete
+    for counts in sent.values():
+        assert counts[-1] >= 10 and not any(0 < after - before < 5 for before, after in pairwise(counts)), sent

@@ -1,0 +1,48 @@
+"""Keeps the last updates of a site from covering too few rows when its script skips the steps beyond the end."""
+
+import torch
+
+from driftless._drift import Drift
+from driftless._group import gathered
+from driftless._parameters import Parameters, write
+
+Fragment = tuple[int, int]
+
+
+class UnreadSteps:
+    """The script's steps in each fragment since the node last read it. Before that, the whole model is one fragment."""
+
+    def __init__(self, parameters: Parameters, drift: Drift) -> None:
+        self._parameters, self._drift = parameters, drift
+        self._steps: dict[Fragment, int] = {(0, parameters.length): 0}
+        self._kept: dict[Fragment, list[torch.Tensor]] = {}
+
+    def step(self) -> None:
+        self._steps = {fragment: steps + 1 for fragment, steps in self._steps.items()}
+
+    def read(self, fragment: Fragment) -> None:
+        self._steps[fragment] = 0
+
+    def are_fewer(self, least: float) -> bool:
+        """Whether some fragment would be sent with steps, but with fewer than these."""
+        return any(0 < steps < least for fragment, steps in self._steps.items() if fragment not in self._kept)
+
+    def keep(self) -> None:
+        """Copies the fragments that have no such step yet."""
+        self._parameters.prepare_to_write()
+        for fragment in (fragment for fragment, steps in self._steps.items() if steps == 0):
+            pieces = self._parameters.pieces(*fragment)
+            self._kept[fragment] = [gathered(one).reshape(-1)[part].to("cpu", copy=True) for one, part in pieces]
+
+    def take_back(self) -> bool:
+        """Undoes the steps since `keep` in those fragments. Returns whether there were any such fragments."""
+        kept, self._kept = self._kept, {}
+        for fragment, values in kept.items():
+            self._parameters.prepare_to_write()
+            for (tensor, part), old in zip(self._parameters.pieces(*fragment), values, strict=True):
+                write(tensor, part, old.to(tensor.device))
+            self._steps[fragment] = 0
+            # The gradients are sent with the first fragment.
+            if fragment[0] == 0:
+                self._drift.forget()
+        return bool(kept)
