@@ -8,7 +8,7 @@ import torch
 from peft import LoraConfig, get_peft_model
 from transformers import AutoConfig, AutoModelForCausalLM
 
-from driftless import _adapters
+from driftless import _adapters, _steps
 from driftless._steps import Settings, Steps
 
 CPU = torch.device("cpu")
@@ -69,6 +69,8 @@ def test_a_compiled_block_keeps_no_converted_matrix(bits, precision, recomputes,
 
     # Inductor chooses what to save, but generates no code.
     monkeypatch.setattr(compile_fx, "compile_fx", functools.partial(compile_fx.compile_fx, inner_compile=run_as_it_is))
+    # The probe for a compiler has graphs of its own.
+    monkeypatch.setattr(_steps, "_has_compiler", lambda _: True)
     torch.compiler.reset()
     (model, weights), graphs = adapted("llama"), []
     if bits:
