@@ -8,6 +8,7 @@ import copy
 import os
 import threading
 from collections.abc import Sequence
+from fractions import Fraction
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -36,6 +37,8 @@ class Checkpoint:
         self.others: list[Stateful] = []
         # The height of the latest rollback after which the optimizers have started afresh.
         self.rolled_back_at = 0
+        # How often the script has stepped each of its schedulers per step.
+        self.paces: dict[str, Fraction] = {}
         self._writing: threading.Thread | None = None
         self._is_copied = True
 
@@ -48,6 +51,7 @@ class Checkpoint:
             "buffers": {name: self._copy(buffer) for name, buffer in self._parameters.buffers().items()},
             "frozen": {name: self._copy(one) for name, one in self._parameters.changed_frozen().items()},
             "rolled_back_at": self.rolled_back_at,
+            "paces": dict(self.paces),
             "others": self._copy([other.state_dict() for other in self.others]),
         }
         local = self._copy_local()
@@ -126,6 +130,7 @@ class Checkpoint:
         except (LookupError, RuntimeError, ValueError) as error:
             raise self._unusable(error) from error
         self.rolled_back_at = state.get("rolled_back_at", 0)
+        self.paces.update(state.get("paces", {}))
         return True
 
     def _read(self) -> Any:

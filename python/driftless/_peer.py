@@ -176,7 +176,7 @@ class Peer:
             }
             self._was_complete = group.lead(lambda: member.has_ended or _opening.is_complete(member.node))
             group.lead(lambda: _opening.compare_script(member.node, script, self._was_complete))
-            self._schedules.is_first_run = member.is_first_run
+            self._schedules.is_first_run, self._schedules.paces = member.is_first_run, member.checkpoint.paces
             member.load_certified(is_final=False)
             if not member.has_ended:
                 member.keep_rest()

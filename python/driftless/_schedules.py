@@ -121,6 +121,13 @@ class _Observed(_Followed):
         if self._is_told or (self._lead == 0 and not self._is_ahead):
             self._class.step(self.scheduler, *given, **named)
 
+    def share_pace(self, paces: dict[str, Fraction], name: str) -> None:
+        """Until the script's first call, which may be an epoch away, the pace of its earlier run holds."""
+        if self._seen:
+            paces[name] = Fraction(self._seen, self._seen_at)
+        elif self._pace is None:
+            self._pace = paces.get(name)
+
     def wanted(self, at: Position) -> int:
         if self._calls != self._seen and at.taken:
             self._seen, self._seen_at = self._calls, at.taken
@@ -128,7 +135,7 @@ class _Observed(_Followed):
             self._pace = Fraction(self._calls, at.passes if self._counts_passes and at.passes else at.taken)
         if self._pace is None or self._is_told:
             return int(self.scheduler.last_epoch)
-        if self._counts_passes and at.passes:
+        if self._counts_passes and at.passes and self._seen:
             self._lead = math.floor(self._pace * at.epoch) - math.floor(self._pace * at.passes)
         # A script may leave a scheduler for good, as after a warm-up.
         elif (at.taken - self._seen_at) * self._pace <= 2:
@@ -164,6 +171,7 @@ class Schedules:
         self.is_first_run = True
         # A site that has joined has sized its schedulers by rows that the session does not know.
         self.has_own_length = False
+        self.paces: dict[str, Fraction] = {}
 
     @property
     def are_registered(self) -> bool:
@@ -206,6 +214,10 @@ class Schedules:
             inner = {id(part) for one in found for part in getattr(one, "_schedulers", ())}
             for one in (one for one in found if id(one) not in inner):
                 self.observe(one)
+        for one in (one for one in self._followed.values() if isinstance(one, _Observed)):
+            groups = one.scheduler.optimizer.param_groups
+            owners = [index for index, own in enumerate(self._optimizers) if own.param_groups is groups]
+            one.share_pace(self.paces, f"{type(one.scheduler).__name__} of {owners}")
         wanted = [(one, one.wanted(at)) for one in self._followed.values()]
         # Several schedulers may act on one rate.
         for one, _ in wanted if any(one.is_beyond(steps) for one, steps in wanted) else ():

@@ -11,8 +11,8 @@ from scripts import Settings
 
 # A plain loop, a hand-stepped schedule, a smaller site and min_epochs. None needs TRL.
 QUICK = [2, 7, 107, 124]
-# A schedule did not follow a changing accumulation.
-REGRESSIONS = [5020, 5109]
+# A schedule did not follow a changing accumulation, or began a resumed run with an epoch at its first rate.
+REGRESSIONS = [5020, 5109, 705671256, 705671344]
 FIRST = int(os.environ.get("DRIFTLESS_FIRST_SEED", 1000))
 SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in [*REGRESSIONS, *range(FIRST, FIRST + 100)])]
 
@@ -65,11 +65,11 @@ def check_refusal(record, expected):
 def check_schedule(settings, record, alone):
     """Each rate is one that the script alone has at about that progress."""
     count = len(alone.rates)
-    # The pace of a script's own calls is known once it has made one.
+    # The pace of a script's own calls is known once it has made one, in this run or an earlier one.
     is_observed_late = settings.is_per_epoch and (settings.kind == "loader" or settings.is_manual)
     is_uneven = settings.kind == "lightning" and settings.extra == "accumulation"
     margin = 2 * settings.accumulated + (count // settings.epochs if is_observed_late or is_uneven else 0)
-    first = len(record.rates) // 2 if is_observed_late or is_uneven else 1
+    first = len(record.rates) // 2 if (is_observed_late and settings.peers != "resumed") or is_uneven else 1
     for rate, progress in list(zip(record.rates, record.progress, strict=True))[first:]:
         middle = round(progress * count)
         near = alone.rates[max(0, middle - margin) : middle + margin + 1]
