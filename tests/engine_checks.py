@@ -65,6 +65,7 @@ def torchft() -> Findings:
 
 
 def mixed_precision() -> Findings:
-    losses = {name: float(loss) for loss, name in re.findall(r"(\S+) in (\w+\d)", unit_tests("precision_ends_at", {}))}
+    printed = re.findall(r"(\S+) in (f32|bf16|int16)", unit_tests("precision_ends_at", {}))
+    losses = {name: float(loss) for loss, name in printed}
     for name in ("bf16", "int16"):
         yield from within(f"difference of the losses in {name}", losses[name] - losses["f32"], -0.01, 0.01)
