@@ -71,8 +71,10 @@ class _Followed:
     def remove(self) -> None:
         self.scheduler.__class__ = self._class
 
-    def is_beyond(self, wanted: int) -> bool:
-        return not isinstance(self.scheduler, LambdaLR) and self.scheduler.last_epoch > (1 + _JITTER) * wanted + 1
+    def is_beyond(self, wanted: int, has_fallen: bool) -> bool:
+        """One step too many is jitter unless the progress `has_fallen`, since it may be a whole epoch."""
+        most = wanted if has_fallen else (1 + _JITTER) * wanted + 1
+        return not isinstance(self.scheduler, LambdaLR) and self.scheduler.last_epoch > most
 
     def rewind(self) -> None:
         self.scheduler.load_state_dict(copy.deepcopy(self._first_state))
@@ -167,6 +169,7 @@ class Schedules:
         self._followed: dict[int, _Followed] = {}
         self._first_rates = self._rates = rates_of(optimizers)
         self._falls, self._has_searched = 0, False
+        self._highest_progress = 0.0
         # A script that has run before may have restored its schedulers, but the session still knows better.
         self.is_first_run = True
         # A site that has joined has sized its schedulers by rows that the session does not know.
@@ -219,9 +222,12 @@ class Schedules:
             owners = [index for index, own in enumerate(self._optimizers) if own.param_groups is groups]
             one.share_pace(self.paces, f"{type(one.scheduler).__name__} of {owners}")
         wanted = [(one, one.wanted(at)) for one in self._followed.values()]
-        # Several schedulers may act on one rate.
-        for one, _ in wanted if any(one.is_beyond(steps) for one, steps in wanted) else ():
-            one.rewind()
+        self._highest_progress = max(self._highest_progress, at.progress)
+        if any(one.is_beyond(steps, at.progress < self._highest_progress - _JITTER) for one, steps in wanted):
+            self._highest_progress = at.progress
+            # Several schedulers may act on one rate.
+            for one, _ in wanted:
+                one.rewind()
         for one, steps in wanted:
             one.advance(steps)
         if not self._followed and not at.is_read and self.is_first_run:

@@ -3,6 +3,7 @@
 import json
 import math
 from collections import Counter
+from fractions import Fraction
 
 import pytest
 import torch
@@ -20,7 +21,7 @@ from torch.utils.data import (
 
 from driftless import DriftlessError
 from driftless._samplers import Sampling
-from driftless._schedules import PLATEAU_ADVICE
+from driftless._schedules import PLATEAU_ADVICE, Position, Schedules
 
 LOOPS = ["batches", "loader", "offsets", "own loader"]
 WARNINGS = {
@@ -149,3 +150,13 @@ def test_a_peer_never_trains_on_rows_that_its_sampler_holds_out(folders, caplog,
     # A site begins at a random place of its passes, so one epoch may repeat some rows and miss others.
     assert seen <= set(range(100)) and len(seen) >= (50 if "private" in options else 100)
     assert "FirstHundred yields, but shuffles them" in caplog.text
+
+
+def test_a_schedule_in_epochs_goes_back_with_the_progress_but_not_with_its_jitter():
+    optimizer = torch.optim.SGD(torch.nn.Linear(1, 1).parameters(), 1.0)
+    schedules, rates = Schedules([optimizer], pytest.fail), []
+    schedules.register(torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5), 4)
+    for percent in (20, 50, 49, 45, 49, 50):
+        schedules.follow(Position(percent / 100, Fraction(percent, 100), 100, 0, 0, None, False, False))
+        rates.append(optimizer.param_groups[0]["lr"])
+    assert rates == [1, 0.25, 0.25, 0.5, 0.5, 0.25]
