@@ -57,11 +57,11 @@ fn the_manifest_reference_names_every_field() {
             collect_keys(&serde_json::to_value(manifest).unwrap(), &mut fields);
         }
     }
-    let page = page("reference/manifest.md");
+    let page = page("reference/manifest.md") + &super::read("protocol/spec/versions.md");
     let code = page.split('`').skip(1).step_by(2);
     let named: BTreeSet<&str> = code.flat_map(|code| code.split(['.', ' ', '"'])).collect();
     fields.retain(|field| !named.contains(field.as_str()));
-    assert!(fields.is_empty(), "docs/reference/manifest.md does not describe {fields:?}");
+    assert!(fields.is_empty(), "neither manifest.md nor versions.md describes {fields:?}");
 }
 
 /// Adds the event names that the Rust files below `folder` spell out, outside their tests.
