@@ -140,8 +140,8 @@ fn node(object: &Object) -> Vec<Figure> {
     let size = |name: &str| bytes(field(object, name).unwrap_or(0));
     let digest = text("digest");
     let heights: Vec<u64> = field(object, "kept_heights").unwrap_or_default();
-    let best =
-        field::<u64>(object, "best_height").map(|height| format!("{height} (the best that was measured)"));
+    let best = field::<u64>(object, "best_height")
+        .map(|height| format!("{height} (the best validation during training)"));
     let kept: Vec<String> = heights.iter().map(u64::to_string).chain(best).collect();
     let others = if text("connected") == "1" { "other peer" } else { "other peers" };
     let figures = [

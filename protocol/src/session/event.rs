@@ -383,6 +383,13 @@ pub enum Event {
     Waiting(Waiting),
     /// Something is wrong that the session survives.
     Warning(String),
+    /// A peer cannot follow the session at the pace of its planned link.
+    TooSlow {
+        /// This peer, or another one if this is the owner.
+        peer: PeerKey,
+        /// The finding and its remedies.
+        warning: String,
+    },
     /// The metrics of a running session's model on the validation samples of this many sites together.
     Validated {
         /// The number of sites.

@@ -1,6 +1,7 @@
 //! Explains to the user why a peer is not training, in more detail than [`Waiting`].
 
 use super::Session;
+use super::collect::is_reliable;
 use super::context::Absence;
 use super::event::Waiting;
 use crate::agreed::block::Height;
@@ -105,6 +106,10 @@ impl Session {
             return Some(Obstacle::TooFewSites { needed });
         }
         Some(match self.contribute.waiting {
+            // A peer may train ahead for minutes, but nothing is counted meanwhile. Only voters hear regularly from all voters.
+            Waiting::No if !self.cx.hears_quorum(now) && (self.cx.is_voter() || is_alone) => {
+                Obstacle::Voters(self.cx.absence(now)?)
+            }
             Waiting::No => return None,
             Waiting::Quorum => {
                 let goes_on = self
@@ -132,6 +137,12 @@ impl Session {
             Waiting::Turn => Obstacle::Draw,
             other => Obstacle::Plain(other),
         })
+    }
+
+    /// Whether the warning of an [`Event::TooSlow`](super::event::Event::TooSlow) about `peer` still applies.
+    #[must_use]
+    pub fn is_still_too_slow(&self, peer: &PeerKey) -> bool {
+        (*peer == self.cx.me || self.cx.connected.contains(peer)) && !is_reliable(&self.cx, peer)
     }
 
     /// Whether anything but time keeps this peer from becoming a member, if it is none.

@@ -63,7 +63,9 @@ fn object(event: &Event) -> Value {
             json!({"event": "reset", "generation": generation, "height": height, "seats": seats})
         }
         Event::Waiting(waiting) => json!({"event": "waiting", "for": format!("{waiting:?}")}),
-        Event::Warning(text) => json!({"event": "warning", "text": text}),
+        Event::Warning(text) | Event::TooSlow { warning: text, .. } => {
+            json!({"event": "warning", "text": text})
+        }
         Event::CatchingUp { height, target } => {
             json!({"event": "catching_up", "height": height, "target": target})
         }

@@ -152,7 +152,10 @@ fn homes_that_train_a_billion_parameters_are_all_counted_and_never_wait() {
         report(&world)
     );
     assert!(
-        !(0..32).any(|peer| has_event(&world, peer, |event| matches!(event, Event::Warning(_)))),
+        !(0..32).any(|peer| has_event(&world, peer, |event| matches!(
+            event,
+            Event::Warning(_) | Event::TooSlow { .. }
+        ))),
         "{}",
         report(&world)
     );

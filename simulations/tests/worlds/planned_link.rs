@@ -8,8 +8,10 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::Plan;
-use driftless_protocol::session::event::Event;
+use driftless_protocol::session::Obstacle;
+use driftless_protocol::session::event::{Event, Waiting};
 use driftless_sim::engine::{CostModel, EngineKind, LossCurve};
+use driftless_sim::faults::Fault;
 use driftless_sim::flows::Access;
 use driftless_sim::random::Random;
 use driftless_sim::{PeerSetup, Setup, World};
@@ -150,7 +152,7 @@ fn rounds(world: &World) -> impl Iterator<Item = (f64, &[usize])> {
 }
 
 fn was_warned(world: &World, peer: usize, words: &str) -> bool {
-    has_event(world, peer, |event| matches!(event, Event::Warning(text) if text.contains(words)))
+    has_event(world, peer, |event| matches!(event, Event::TooSlow { warning, .. } if warning.contains(words)))
 }
 
 /// Runs a job to its end. It passes if it takes the planned time within 25%, counts every peer in 80% of the rounds after the first
@@ -221,4 +223,34 @@ fn a_member_on_a_slower_link_does_not_slow_the_others_and_it_and_the_owner_are_w
         );
         assert!(!(1..4).any(|peer| was_warned(&world, peer, "cannot follow")), "{access:?}");
     }
+}
+
+#[test]
+fn the_warning_about_a_slow_link_applies_until_its_member_is_counted_again() {
+    let (mut setup, _) = Job::gpt2(5).planned();
+    setup.peers[4].access = Access { up: Some(200_000), ..HOME };
+    setup.faults.push((at(700_000), Fault::Bandwidth { peer: 4, access: HOME }));
+    let mut world = world(setup);
+    let applies = |world: &World| {
+        [0, 4].map(|peer| world.peers()[peer].session().unwrap().is_still_too_slow(&world.peers()[4].key))
+    };
+    until(&mut world, 700_000, |_| false);
+    assert!(was_warned(&world, 0, "cannot follow") && was_warned(&world, 4, "cannot follow"));
+    assert_eq!(applies(&world), [true; 2]);
+    assert!(until(&mut world, 1_400_000, |world| applies(world) == [false; 2]));
+}
+
+#[test]
+fn a_member_that_trains_ahead_reports_that_the_voter_is_gone() {
+    let (mut setup, _) = Job { tokens_per_second: 2000.0, ..Job::gpt2(2) }.planned();
+    setup.faults.push((at(2_000_000), Fault::Crash { peer: 0, outputs: 0, down: None }));
+    let mut world = world(setup);
+    let reports = |world: &World| {
+        world.peers()[1].session().is_some_and(|session| {
+            session.status().waiting == Waiting::No
+                && matches!(session.obstacle(world.now()), Some(Obstacle::Voters(_)))
+        })
+    };
+    assert!(!until(&mut world, 2_000_000, reports));
+    assert!(until(&mut world, 2_060_000, reports));
 }

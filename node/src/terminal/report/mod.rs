@@ -335,7 +335,7 @@ impl From<Event> for Report {
             Event::Seats { height, seats, seated } => Report::Seats { height, seats, seated },
             Event::Reset { generation, height, seats } => Report::Reset { generation, height, seats },
             Event::CatchingUp { height, target } => Report::CatchingUp { height, target },
-            Event::Warning(text) => Report::Warning { text },
+            Event::Warning(text) | Event::TooSlow { warning: text, .. } => Report::Warning { text },
         }
     }
 }

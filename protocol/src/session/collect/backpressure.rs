@@ -186,7 +186,7 @@ impl Collect {
         if !streams.is_empty() {
             *latest = (now, streams);
         }
-        peers.retain(|key, _| cx.is_voter() && counted_rounds(cx, key) < RELIABLE_ROUNDS);
+        peers.retain(|key, _| cx.is_voter() && !is_reliable(cx, key));
         for key in late_members(cx, &self.slots) {
             peers.entry(key).or_default().is_too_slow = true;
             self.slow_links.report(cx, key);
@@ -200,6 +200,11 @@ impl Collect {
         self.slow_links.forget(peer);
         self.slots.held_until = self.backpressure.held_until(cx);
     }
+}
+
+/// Whether a peer has been counted in each of the latest rounds.
+pub(in crate::session) fn is_reliable(cx: &Context, key: &PeerKey) -> bool {
+    counted_rounds(cx, key) >= RELIABLE_ROUNDS
 }
 
 /// The rounds in a row, up to the latest, that have counted a peer. Slots wait for such a member, so it needs no other time.

@@ -19,6 +19,8 @@ pub mod slots;
 mod slow_links;
 pub(super) mod spot_checks;
 
+pub(super) use backpressure::is_reliable;
+
 use std::collections::BTreeSet;
 
 use super::context::Context;

@@ -8,6 +8,7 @@ use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::basics::rate::Rate;
 use crate::session::context::{Context, MAX_IN_REACH};
+use crate::session::event::Event;
 use crate::session::message::Message;
 
 /// A straggler is reported if it still misses slots this many rounds after its timeout.
@@ -52,18 +53,21 @@ impl SlowLinks {
         let finding =
             format!("cannot follow the session, which is planned for links of {up} up and {down} down");
         let successor = "continue in a session for slower links: `driftless new NAME --from SESSION --peer-up RATE --peer-down RATE`";
-        if peer == cx.me {
-            cx.warn(format!(
+        let warning = if peer == cx.me {
+            format!(
                 "this peer {finding}, so its work is counted late or not at all. Raise --up and --down if they are lower, stop other \
                  traffic and heavy programs, or use a faster link. Otherwise the owner can {successor}"
-            ));
+            )
         } else if cx.charter.administrator(&cx.state.control).is_none_or(|owner| owner == cx.me) {
-            cx.warn(format!(
+            format!(
                 "peer {} {finding}, and the others do not wait for it. Its own `driftless status` says whether the cause is its link, \
                  its disk or its machine. If no peer can follow, check this machine's uplink and --up. If its link is too slow, {successor}",
                 peer.short()
-            ));
-        }
+            )
+        } else {
+            return true;
+        };
+        cx.event(Event::TooSlow { peer, warning });
         true
     }
 }

@@ -85,7 +85,7 @@ impl Driver {
             let message = Message::TooSlow(self.parts.control.key());
             return self.feed(Input::Message { from, message });
         }
-        self.warn_once(
+        self.warn_of_own_slowness(
             "this peer cannot follow the session, so its work is counted late or not at all. Its transfers are fast enough, so \
              its CPU or its disk is probably too slow or too busy. Stop other heavy programs, or raise this node's limits",
         );

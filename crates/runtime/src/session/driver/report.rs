@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::session::{Obstacle, Status};
+use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
 
 use super::{Driver, Parts};
@@ -61,7 +61,7 @@ pub struct SessionStatus {
     pub connected: usize,
     /// Why this peer is not training.
     pub wait: Option<Wait>,
-    /// The last warning.
+    /// The last warning, unless it is about a slow peer that has recovered or gone.
     pub warning: Option<String>,
     /// The current disk write error, if any. The peer sends nothing while it lasts.
     pub disk: Option<String>,
@@ -77,6 +77,8 @@ pub(super) struct Reporter {
     loss: Option<f32>,
     speed: u32,
     warning: Option<String>,
+    /// The peer that this warning calls too slow, if it is about one.
+    slow_peer: Option<PeerKey>,
     disk: Option<String>,
     /// When the disk last became unwritable or writable.
     disk_changed: Option<Instant>,
@@ -102,6 +104,7 @@ impl Reporter {
             loss: None,
             speed: 0,
             warning: None,
+            slow_peer: None,
             disk: None,
             disk_changed: None,
             scene,
@@ -197,13 +200,16 @@ impl Driver {
         let matter = self.present_wait().map(|wait| wait.matter);
         // The wait's duration changes even without events.
         self.reporter.stale |= matter.is_some();
-        if matter.is_some() && matter != self.reporter.reported {
-            let waiting = match self.session.status().waiting {
-                Waiting::No => Waiting::Turn,
-                waiting => waiting,
-            };
-            self.report(Event::Waiting(waiting)).await;
+        if matter == self.reporter.reported {
+            return;
         }
+        // A wait can begin and end while the engine works.
+        let waiting = match (matter, self.session.status().waiting) {
+            (Some(_), Waiting::No) => Waiting::Turn,
+            (Some(_), waiting) | (None, waiting @ Waiting::No) => waiting,
+            (None, _) => return,
+        };
+        self.report(Event::Waiting(waiting)).await;
     }
 
     /// Whether the disk explains why this peer has been late. A voter notices that only some rounds later.
@@ -211,8 +217,9 @@ impl Driver {
         self.reporter.disk_changed.is_some_and(|at| at.elapsed() < Duration::from_secs(300))
     }
 
-    /// Gives a warning that stays in the status, unless it is there already.
-    pub(super) fn warn_once(&mut self, text: &str) {
+    /// Warns that this peer is too slow, unless that is the last warning already.
+    pub(super) fn warn_of_own_slowness(&mut self, text: &str) {
+        self.reporter.slow_peer = Some(self.parts.control.key());
         if self.reporter.warning.replace(text.into()).as_deref() != Some(text) {
             self.reporter.stale = true;
             self.warn_without_waiting(text.into());
@@ -273,7 +280,11 @@ impl Driver {
             Event::Validated { metrics, .. } => self.keep_loss(metrics.height, f32::from_bits(metrics.loss)),
             Event::Warning(text) => {
                 tracing::warn!("{text}");
-                self.reporter.warning = Some(text.clone());
+                (self.reporter.warning, self.reporter.slow_peer) = (Some(text.clone()), None);
+            }
+            Event::TooSlow { peer, warning } => {
+                tracing::warn!("{warning}");
+                (self.reporter.warning, self.reporter.slow_peer) = (Some(warning.clone()), Some(*peer));
             }
             _ => {}
         }
@@ -323,6 +334,8 @@ impl Driver {
         let manifest = &self.parts.charter.manifest;
         let steps_per_second = self.reporter.speed as f32 / 1000.0;
         let per_step = self.session.samples_per_step() * self.parts.charter.tokens_per_sample();
+        let warning_applies =
+            self.reporter.slow_peer.is_none_or(|peer| self.session.is_still_too_slow(&peer));
         let status = SessionStatus {
             session: self.session_id(),
             name: manifest.name.clone(),
@@ -335,7 +348,7 @@ impl Driver {
             disk_use: self.parts.reader.disk_use(),
             connected: self.session.connected(),
             wait,
-            warning: self.reporter.warning.clone(),
+            warning: self.reporter.warning.clone().filter(|_| warning_applies),
             disk: self.reporter.disk.clone(),
             ended: self.ended,
         };
