@@ -105,6 +105,12 @@ fn a_member_that_cannot_rebuild_its_state_is_not_waited_for() {
     assert_eq!(try_out(&Draw::new(920_002_067)), Ok(()));
 }
 
+/// Its repair has halted at a height before its admission.
+#[test]
+fn a_member_that_has_halted_is_not_waited_for() {
+    assert_eq!(try_out(&Draw::new(609_445_902)), Ok(()));
+}
+
 #[test]
 fn a_voter_that_has_missed_a_members_departure_follows_the_others() {
     assert_eq!(try_out(&Draw::new(950_000_317)), Ok(()));

@@ -90,8 +90,8 @@ impl Session {
         follow.ciphers.send_circle(cx, to);
         restart.ask_again(cx);
         let voters = cx.other_voters();
-        // Without a state, this peer cannot train, and may not know that it has been admitted.
-        if restart.repair.needs_others() {
+        // Without the current state, this peer cannot train, and may not know that it has been admitted.
+        if restart.repair.needs_others() || restart.halted.is_some() {
             let slot = cx.state.control.next_slot();
             cx.send(voters.clone(), Message::DropOut { slot });
         }
