@@ -202,6 +202,7 @@ class Peer:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
         self._close(error)
+        self._schedules.remove()
         self._member.release()
 
     def close(self) -> None:
@@ -222,7 +223,7 @@ class Peer:
         Peer._open = {key: peer for key, peer in Peer._open.items() if peer is not self}
         is_stepping, self._give_back = self._is_in_step and self._give_back is None, None
         is_replaced = self._taken > 0 and not is_stepping and self._version != self._parameters.version()
-        self._schedules.remove()
+        self._schedules.remove_at_next_step()
         if error is None and not member.has_ended:
             self._report_unsent()
         member.close(error)

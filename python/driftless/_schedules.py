@@ -50,12 +50,15 @@ class _Followed:
     """A scheduler whose `step` is ours."""
 
     def __init__(self, scheduler: Any) -> None:
+        if earlier := getattr(scheduler, "_driftless_followed", None):
+            earlier.remove()
         self.scheduler, self._class = scheduler, type(scheduler)
         # Most schedulers derive each rate from the previous one, so they can go back only by starting again.
         self._first_state = copy.deepcopy(scheduler.state_dict())
         self._first_rates = [float(group["lr"]) for group in scheduler.optimizer.param_groups]
         # An attribute of the instance would become part of its state_dict.
         methods = {
+            "_driftless_followed": self,
             "step": lambda _, *given, **named: self._on_step(*given, **named),
             "__reduce__": lambda one: (object.__new__, (self._class,), vars(one)),
         }
@@ -69,7 +72,8 @@ class _Followed:
         raise NotImplementedError
 
     def remove(self) -> None:
-        self.scheduler.__class__ = self._class
+        if getattr(self.scheduler, "_driftless_followed", None) is self:
+            self.scheduler.__class__ = self._class
 
     def is_beyond(self, wanted: int, has_fallen: bool) -> bool:
         """One step too many is jitter unless the progress `has_fallen`, since it may be a whole epoch."""
@@ -186,8 +190,6 @@ class Schedules:
                 raise DriftlessError(f"ReduceLROnPlateau follows a metric instead of the progress; {PLATEAU_ADVICE}")
             if not (length := steps or _stated_length(one)):
                 raise DriftlessError(f"say how often a whole run would step this {type(one).__name__}, with steps=")
-            if before := self._followed.get(id(one)):
-                before.remove()
             self._followed[id(one)] = _Registered(one, _spread(length))
 
     def prescribe(self, scheduler: Any, steps_at: Callable[[Position], int]) -> None:
@@ -210,6 +212,11 @@ class Schedules:
     def remove(self) -> None:
         for one in self._followed.values():
             one.remove()
+
+    def remove_at_next_step(self) -> None:
+        """A script's remaining epochs are empty, but their calls would take a scheduler beyond its end."""
+        for optimizer in self._optimizers if self._followed else ():
+            optimizer.register_step_pre_hook(lambda *_: self.remove())
 
     def follow(self, at: Position) -> None:
         if not self._has_searched and any("initial_lr" in one.param_groups[0] for one in self._optimizers):

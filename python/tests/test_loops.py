@@ -160,3 +160,19 @@ def test_a_schedule_in_epochs_goes_back_with_the_progress_but_not_with_its_jitte
         schedules.follow(Position(percent / 100, Fraction(percent, 100), 100, 0, 0, None, False, False))
         rates.append(optimizer.param_groups[0]["lr"])
     assert rates == [1, 0.25, 0.25, 0.5, 0.5, 0.25]
+
+
+def test_empty_epochs_do_not_step_a_scheduler_and_later_training_does():
+    optimizer = torch.optim.SGD(torch.nn.Linear(1, 1).parameters(), 1.0)
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+    for _ in range(2):
+        # The second session begins before the first has let go of the scheduler.
+        schedules = Schedules([optimizer], pytest.fail)
+        schedules.register(scheduler, 4)
+        schedules.follow(Position(0.9, Fraction(9, 10), 100, 0, 0, None, False, False))
+        schedules.remove_at_next_step()
+        scheduler.step()
+        assert scheduler.last_epoch == 3
+    optimizer.step()
+    scheduler.step()
+    assert scheduler.last_epoch == 4 and type(scheduler) is torch.optim.lr_scheduler.ExponentialLR
