@@ -226,23 +226,28 @@ fn a_member_on_a_slower_link_does_not_slow_the_others_and_it_and_the_owner_are_w
 }
 
 #[test]
-fn the_warning_about_a_slow_link_applies_until_its_member_is_counted_again() {
-    let (mut setup, _) = Job::gpt2(5).planned();
-    setup.peers[4].access = Access { up: Some(200_000), ..HOME };
-    setup.faults.push((at(700_000), Fault::Bandwidth { peer: 4, access: HOME }));
-    let mut world = world(setup);
-    let applies = |world: &World| {
-        [0, 4].map(|peer| world.peers()[peer].session().unwrap().is_still_too_slow(&world.peers()[4].key))
-    };
-    until(&mut world, 700_000, |_| false);
-    assert!(was_warned(&world, 0, "cannot follow") && was_warned(&world, 4, "cannot follow"));
-    assert_eq!(applies(&world), [true; 2]);
-    assert!(until(&mut world, 1_400_000, |world| applies(world) == [false; 2]));
+fn a_member_that_restarts_on_a_faster_link_is_counted_again_and_the_warning_ends() {
+    for access in [Access { up: Some(200_000), ..HOME }, Access { down: Some(200_000), ..HOME }] {
+        let (mut setup, _) = Job::gpt2(5).planned();
+        setup.peers[4].access = access;
+        let restart = Fault::Crash { peer: 4, outputs: 0, down: Some(Span::seconds(20)) };
+        setup.faults =
+            vec![(at(701_000), Fault::Bandwidth { peer: 4, access: HOME }), (at(710_000), restart)];
+        let mut world = world(setup);
+        let key = world.peers()[4].key;
+        let applies = |world: &World| world.peers()[0].session().unwrap().is_still_too_slow(&key);
+        until(&mut world, 700_000, |_| false);
+        assert!(was_warned(&world, 0, "cannot follow") && applies(&world), "{access:?}");
+        until(&mut world, 1_400_000, |_| false);
+        let mut later = rounds(&world).filter(|(end, _)| *end > 1_200.0).peekable();
+        assert!(later.peek().is_some() && later.all(|(_, counted)| counted.contains(&4)), "{access:?}");
+        assert!(!applies(&world), "{access:?}");
+    }
 }
 
 #[test]
 fn a_member_that_trains_ahead_reports_that_the_voter_is_gone() {
-    let (mut setup, _) = Job { tokens_per_second: 2000.0, ..Job::gpt2(2) }.planned();
+    let (mut setup, _) = Job { tokens_per_second: 2000.0, starts: vec![0; 2], ..Job::gpt2(2) }.planned();
     setup.faults.push((at(2_000_000), Fault::Crash { peer: 0, outputs: 0, down: None }));
     let mut world = world(setup);
     let reports = |world: &World| {

@@ -194,10 +194,20 @@ impl Collect {
         self.slots.held_until = self.backpressure.held_until(cx);
     }
 
+    /// Lets a peer that was too slow start afresh, since it may come back with a faster link. Its old timeouts would mark it as
+    /// too slow again before it could catch up.
+    pub(crate) fn forget_slowness(&mut self, peer: &PeerKey) {
+        if self.backpressure.peers.get(peer).is_some_and(|peer| peer.is_too_slow) {
+            self.backpressure.peers.remove(peer);
+            self.slots.forget_timeouts(peer);
+        }
+        self.slow_links.forget(peer);
+    }
+
     /// Stops leaving time for a peer that has disconnected.
     pub(crate) fn forget_link(&mut self, cx: &Context, peer: &PeerKey) {
+        self.forget_slowness(peer);
         self.backpressure.peers.remove(peer);
-        self.slow_links.forget(peer);
         self.slots.held_until = self.backpressure.held_until(cx);
     }
 }

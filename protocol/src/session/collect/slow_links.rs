@@ -56,7 +56,7 @@ impl SlowLinks {
         let warning = if peer == cx.me {
             format!(
                 "this peer {finding}, so its work is counted late or not at all. Raise --up and --down if they are lower, stop other \
-                 traffic and heavy programs, or use a faster link. Otherwise the owner can {successor}"
+                 traffic and heavy programs, or use a faster link, and then restart this node. Otherwise the owner can {successor}"
             )
         } else if cx.charter.administrator(&cx.state.control).is_none_or(|owner| owner == cx.me) {
             format!(

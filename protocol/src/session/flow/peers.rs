@@ -42,6 +42,7 @@ impl Session {
         self.follow.catch_up.will_not_answer(&peer);
         self.collect.slots.began_anew(peer);
         self.collect.masked.forget_key(&peer);
+        self.collect.forget_slowness(&peer);
         self.follow.swarm.forget(&peer);
         if self.cx.connected.contains(&peer) {
             self.introduce(peer);

@@ -79,6 +79,11 @@ impl Slots {
         if self.behind.contains(key) { 0 } else { self.stragglers.skipped_rounds(key, &ground.state.control) }
     }
 
+    /// Treats a peer as if it had never caused a timeout.
+    pub(in crate::session) fn forget_timeouts(&mut self, key: &PeerKey) {
+        self.stragglers.forget(key);
+    }
+
     /// The peers that caused a timeout lately.
     pub(crate) fn stragglers(&self) -> BTreeSet<PeerKey> {
         self.stragglers.keys().copied().collect()

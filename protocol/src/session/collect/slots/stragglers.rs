@@ -106,6 +106,10 @@ impl Stragglers {
         self.is_skipped(key) && self.0[key].height.saturating_add(1) < head
     }
 
+    pub(super) fn forget(&mut self, key: &PeerKey) {
+        self.0.remove(key);
+    }
+
     /// A peer has applied the block of this height.
     pub(super) fn reached(&mut self, key: &PeerKey, height: Height) {
         if let Some(straggler) = self.0.get_mut(key) {
