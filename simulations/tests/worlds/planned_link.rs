@@ -238,10 +238,11 @@ fn a_member_that_restarts_on_a_faster_link_is_counted_again_and_the_warning_ends
         let applies = |world: &World| world.peers()[0].session().unwrap().is_still_too_slow(&key);
         until(&mut world, 700_000, |_| false);
         assert!(was_warned(&world, 0, "cannot follow") && applies(&world), "{access:?}");
+        until(&mut world, 800_000, |_| false);
+        assert!(applies(&world) && until(&mut world, 1_200_000, |world| !applies(world)), "{access:?}");
         until(&mut world, 1_400_000, |_| false);
         let mut later = rounds(&world).filter(|(end, _)| *end > 1_200.0).peekable();
         assert!(later.peek().is_some() && later.all(|(_, counted)| counted.contains(&4)), "{access:?}");
-        assert!(!applies(&world), "{access:?}");
     }
 }
 

@@ -77,8 +77,8 @@ pub(super) struct Reporter {
     loss: Option<f32>,
     speed: u32,
     warning: Option<String>,
-    /// The peer that this warning calls too slow, if it is about one.
-    slow_peer: Option<PeerKey>,
+    /// The peer that this warning calls too slow, and whether the chain has shown that yet. A slow peer's own chain lags.
+    slow_peer: Option<(PeerKey, bool)>,
     disk: Option<String>,
     /// When the disk last became unwritable or writable.
     disk_changed: Option<Instant>,
@@ -219,10 +219,20 @@ impl Driver {
 
     /// Warns that this peer is too slow, unless that is the last warning already.
     pub(super) fn warn_of_own_slowness(&mut self, text: &str) {
-        self.reporter.slow_peer = Some(self.parts.control.key());
+        self.reporter.slow_peer = Some((self.parts.control.key(), false));
         if self.reporter.warning.replace(text.into()).as_deref() != Some(text) {
             self.reporter.stale = true;
             self.warn_without_waiting(text.into());
+        }
+    }
+
+    /// Removes the warning about a slow peer once that has recovered or gone.
+    fn drop_outdated_warning(&mut self) {
+        let Some((peer, was_slow)) = self.reporter.slow_peer else { return };
+        let is_slow = self.session.is_still_too_slow(&peer);
+        self.reporter.slow_peer = Some((peer, is_slow));
+        if was_slow && !is_slow {
+            (self.reporter.warning, self.reporter.slow_peer) = (None, None);
         }
     }
 
@@ -284,7 +294,8 @@ impl Driver {
             }
             Event::TooSlow { peer, warning } => {
                 tracing::warn!("{warning}");
-                (self.reporter.warning, self.reporter.slow_peer) = (Some(warning.clone()), Some(*peer));
+                (self.reporter.warning, self.reporter.slow_peer) =
+                    (Some(warning.clone()), Some((*peer, false)));
             }
             _ => {}
         }
@@ -331,11 +342,10 @@ impl Driver {
         }
         let (bytes_sent, bytes_received) = self.traffic();
         let wait = self.present_wait();
+        self.drop_outdated_warning();
         let manifest = &self.parts.charter.manifest;
         let steps_per_second = self.reporter.speed as f32 / 1000.0;
         let per_step = self.session.samples_per_step() * self.parts.charter.tokens_per_sample();
-        let warning_applies =
-            self.reporter.slow_peer.is_none_or(|peer| self.session.is_still_too_slow(&peer));
         let status = SessionStatus {
             session: self.session_id(),
             name: manifest.name.clone(),
@@ -348,7 +358,7 @@ impl Driver {
             disk_use: self.parts.reader.disk_use(),
             connected: self.session.connected(),
             wait,
-            warning: self.reporter.warning.clone().filter(|_| warning_applies),
+            warning: self.reporter.warning.clone(),
             disk: self.reporter.disk.clone(),
             ended: self.ended,
         };
