@@ -149,6 +149,10 @@ pub(super) fn encoded_mean(setup: &mut Setup) {
     let codec = [Codec::Statistical, Codec::E3M0, Codec::Uniform { bits: 4 }][random.below(3) as usize];
     manifest.combine = Combine::EncodedMean(EncodedMean { codec, pieces: 1 + random.below(8) as u8 });
     manifest.rules = manifest.needed_rules();
+    // With error feedback at both ends and the usual momentum, the model may diverge, and then all peers stop.
+    if let Method::StreamingDiLoCo(StreamingDiLoCo { feedback: Some(_), mu, .. }) = &mut manifest.method {
+        *mu = 0.5;
+    }
     for _ in 0..random.below(4) {
         let peer = if random.chance(700) { PeerSetup::contributor() } else { PeerSetup::follower() };
         let options = Options { keep_history: random.chance(300), ..peer.options };

@@ -33,6 +33,11 @@ pub(super) fn decided(seed: u64) -> Draw {
     surroundings(&mut setup);
     setup.manifest = request.manifest(&mut random, &Setup { elected, ..setup.clone() });
     time_steps(&mut setup, request.usual_batch());
+    if setup.manifest.drift_correction.is_some() {
+        // These updates have 16 kB, ten times as much as the slow links are made for.
+        let rates = setup.peers.iter_mut().flat_map(|peer| [&mut peer.access.up, &mut peer.access.down]);
+        rates.flatten().for_each(|rate| *rate *= 10);
+    }
     let mut draw = Draw { commands: commands(&mut random, &setup), setup, everybody: false };
     changes::changes(&mut draw);
     if random.chance(300) {
