@@ -719,8 +719,9 @@ class Peer:
             self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
             self._upcoming = self._shares(order["upcoming"], per_step)
             # The ten-record rule also holds for the steps between the last exchange and the end.
-            if self._is_site and 0 < self._steps_left() * self._samples_per_step < self._required_rows:
-                self._member.unread.keep()
+            if self._is_site and self._steps_left() * self._samples_per_step < self._required_rows:
+                self._member.unread.freeze()
+            self._member.unread.keep()
         return order is not None
 
     def _following(self) -> Iterator[Indices]:

@@ -15,6 +15,7 @@ from torch.nn.functional import mse_loss
 from torch.utils.data import TensorDataset
 
 import driftless
+from driftless._member import Member
 from driftless._staging import Staging
 
 
@@ -132,8 +133,17 @@ def test_every_site_is_warned_of_one_in_another_unit_which_does_little_harm(is_m
     assert mse_loss(trained(x), y) < 0.65 * truth.square().sum() / 4
 
 
-@pytest.mark.parametrize(("stop_at", "moved_at"), [(100_000, 11), (100_000, 13), (16 * 13, None)])
-def test_no_fragment_leaves_with_too_few_rows_at_the_end(folders, monkeypatch, stop_at, moved_at):
+@pytest.mark.parametrize(
+    ("stop_at", "moved_at", "misjudged"),
+    [
+        (100_000, 11, []),
+        (100_000, 13, []),
+        (16 * 13, None, []),
+        (16 * 30, None, [0.98, 1.0, 1.0, 1.0, 1.0]),
+        (16 * 30, None, [0.98, 0.98]),
+    ],
+)
+def test_no_fragment_leaves_with_too_few_rows_at_the_end(folders, monkeypatch, stop_at, moved_at, misjudged):
     """The weights and the buffer are sent at different steps, and both count the steps that they cover."""
     configure(folders[0], "require-rows = 80")
     model = nn.Linear(4, 1, bias=False)
@@ -148,6 +158,14 @@ def test_no_fragment_leaves_with_too_few_rows_at_the_end(folders, monkeypatch, s
             sent[start].append(round(counters[start].mean().item()))
         return read(staging, start, *rest)
 
+    def misjudging(member):
+        """The progress is an estimate. These wrong ones follow the second update of the weights."""
+        if (order := next_order(member)) and len(sent[0]) > 2:
+            order["progress"] = [next(estimates, progress) for progress in order["progress"]]
+        return order
+
+    next_order, estimates = Member.next_order, iter(misjudged)
+    monkeypatch.setattr(Member, "next_order", misjudging)
     monkeypatch.setattr(Staging, "read", recording)
     options = {"batch_size": 16, "period": 5, "epochs": None, "stop_at": stop_at, "shared_buffers": ["steps"]}
     # Slow steps are ordered one by one, so the script learns of a new end at once.
