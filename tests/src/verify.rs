@@ -27,7 +27,8 @@ fn a_demo_verifies_and_every_flipped_byte_is_found() {
         "--period",
         "2",
         "--tokens=36864",
-        "--method=tern-loco-thin",
+        // Its rounds do not grow while a certificate is late, so the number of files is the same on any machine.
+        "--method=sparse-loco",
     ];
     let mut demo = Running::start(arguments.into_iter().chain(["--dir", text(&dir)]));
     assert_eq!(demo.wait(), Some(0));
