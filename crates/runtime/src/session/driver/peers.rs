@@ -99,17 +99,15 @@ pub(crate) fn source(
 }
 
 /// The peers to push to: the `candidates` that have a data connection, or all if none has. A peer that is connected only through
-/// a relay would otherwise delay every push. Also returns those of the first `copies` that were left out.
+/// a relay would otherwise delay every push. Also returns those of the first `copies` that have no such connection.
 fn choose_targets(
     candidates: &[PeerKey],
     connected: &BTreeSet<PeerKey>,
     copies: usize,
 ) -> (Vec<PeerKey>, Vec<PeerKey>) {
     let targets: Vec<PeerKey> = candidates.iter().copied().filter(|peer| connected.contains(peer)).collect();
-    if targets.is_empty() {
-        return (candidates.to_vec(), Vec::new());
-    }
-    (targets, candidates.iter().copied().take(copies).filter(|peer| !connected.contains(peer)).collect())
+    let to_dial = candidates.iter().copied().take(copies).filter(|peer| !connected.contains(peer)).collect();
+    (if targets.is_empty() { candidates.to_vec() } else { targets }, to_dial)
 }
 
 impl Driver {
@@ -118,7 +116,8 @@ impl Driver {
         self.addresses.source(peer, &self.parts.control)
     }
 
-    /// Where to push a blob. Preferred peers without a data connection are dialled for next time.
+    /// Where to push a blob. Preferred peers without a data connection are dialled for next time. A push's own dial ends
+    /// with its round, which may be shorter than the head start that UDP has over a tunnel.
     pub(super) fn push_targets(&self, candidates: &[PeerKey], copies: usize) -> Vec<Source> {
         let connected: BTreeSet<PeerKey> =
             self.parts.plane.connected().into_iter().map(|(peer, ..)| peer).collect();
@@ -256,6 +255,6 @@ mod tests {
         let choose =
             |connected: &[PeerKey]| choose_targets(&[d, c, b, a], &connected.iter().copied().collect(), 2);
         assert_eq!(choose(&[a, c, other]), (vec![c, a], vec![d]));
-        assert_eq!(choose(&[other]), (vec![d, c, b, a], vec![]));
+        assert_eq!(choose(&[other]), (vec![d, c, b, a], vec![d, c]));
     }
 }
