@@ -117,6 +117,11 @@ fn a_voter_that_has_missed_a_members_departure_follows_the_others() {
 }
 
 #[test]
+fn a_peer_that_has_gone_since_it_asked_to_join_is_not_admitted() {
+    assert_eq!(try_out(&Draw::new(221_900_232)), Ok(()));
+}
+
+#[test]
 fn a_slow_push_does_not_hold_up_a_blob_that_others_have() {
     assert_eq!(try_out(&Draw::new(900_005_799)), Ok(()));
 }

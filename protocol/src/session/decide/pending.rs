@@ -41,6 +41,12 @@ impl Pending {
         self.stands.remove(key);
     }
 
+    /// Drops the request of a peer that has disconnected, and that asks again if it returns. A voter that restarts before the
+    /// admission would not know that this member is gone, and would wait for it until the deadline.
+    pub(crate) fn forget_join(&mut self, key: &PeerKey) {
+        self.joins.remove(key);
+    }
+
     pub(crate) fn join_received(&mut self, cx: &Context, join: Signed<Join>) {
         if !cx.is_voter() || self.joins.len() >= MAX_PENDING || self.joins.contains_key(&join.by) {
             return;

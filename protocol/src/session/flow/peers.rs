@@ -23,8 +23,9 @@ impl Session {
     }
 
     pub(in crate::session) fn peer_disconnected(&mut self, peer: PeerKey) {
-        let Session { cx, collect, follow, restart, .. } = self;
+        let Session { cx, collect, decide, follow, restart, .. } = self;
         cx.connected.remove(&peer);
+        decide.pending.forget_join(&peer);
         // If two peers dial each other at once, one connection is closed, often before anything was sent
         // on it.
         if follow.catch_up.has_greeted(&peer) {
