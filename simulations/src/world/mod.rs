@@ -289,6 +289,11 @@ impl World {
         self.schedule(at, Scheduled::Input { peer, life, input });
     }
 
+    /// Gives a peer that is up a site's minimum of rows for an update, until it restarts.
+    pub fn require_samples(&mut self, peer: usize, samples: u64) {
+        self.peers[peer].session.iter_mut().for_each(|session| session.require_samples(samples));
+    }
+
     /// Switches a peer on again that was stopped.
     pub fn switch_on(&mut self, at: Time, peer: usize) {
         self.peers[peer].reopen();

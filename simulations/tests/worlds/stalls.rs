@@ -1,5 +1,6 @@
 //! A member that does not deliver does not slow the others down, and is counted again when it can be.
 
+use driftless_protocol::agreed::manifest::Data;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Co2, Method, Overrun};
@@ -197,4 +198,32 @@ fn a_member_that_was_offline_gets_the_final_model_from_a_peer_that_keeps_serving
     assert_eq!(endings, [None, Some(Ending::Complete), None]);
     world.command(at(2_100_000), 0, Command::Stop);
     complete(&mut world, 2_200);
+}
+
+/// Such a site cannot catch up by sending a fragment after fewer steps.
+#[test]
+fn a_site_whose_minimum_of_rows_fills_most_of_a_round_is_counted_in_full_again() {
+    const LEAST_STEPS: u64 = 5;
+    for (period, outages, phase) in
+        (0..54).map(|case| ([5, 6, 8][case % 3], 1 + case / 3 % 3, case as u64 / 9))
+    {
+        let mut setup = session(3, false);
+        setup.peers.iter_mut().for_each(|peer| peer.access = Access::default());
+        setup.manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };
+        let method = setup.method();
+        (method.period, method.tau, method.alpha) = (period, 0, 0.0);
+        let outage =
+            |number| (at(20_000 * number + 500 * phase), Fault::Full { peer: 1, lasting: Span::seconds(10) });
+        setup.faults = (1..=outages as u64).map(outage).collect();
+        let samples = LEAST_STEPS * u64::from(setup.manifest.training.batch);
+        let mut world = world(setup);
+        until(&mut world, 1, |_| false);
+        (0..3).for_each(|peer| world.require_samples(peer, samples));
+        until(&mut world, 220_000, |_| false);
+        let counted: Vec<usize> = slots_after(&world, 120_000).map(Vec::len).collect();
+        // The slowest site takes 510 ms for a step, and a round has two slots.
+        let possible = 2 * 100_000 / (510 * period as usize);
+        let is_full = counted.iter().all(|sites| *sites == 3) && counted.len() >= possible * 9 / 10;
+        assert!(is_full, "period {period}, {outages} outages, phase {phase}: {counted:?}");
+    }
 }

@@ -59,7 +59,8 @@ impl Slots {
             false if missing.len() > counted.len() => Blame::Deadline,
             false => Blame::Member,
         };
-        counted.into_iter().for_each(|member| self.stragglers.counted(member, control.height));
+        let are_sites = manifest.data.is_private();
+        counted.into_iter().for_each(|member| self.stragglers.counted(member, control.height, are_sites));
         missing.into_iter().for_each(|member| self.stragglers.missed(now, control, member, blame));
     }
 

@@ -32,6 +32,8 @@ const PLANNED_EXCHANGES: u64 = 3;
 pub(super) struct LinkAllowance {
     /// For each member's steps: an eighth longer than at its certified speed, if it has one.
     steps: Vec<Option<Span>>,
+    /// The turns among which those steps are divided. A site may need them all in one turn, for its minimum of rows.
+    turns: u64,
     /// To fetch the others' contributions to the slot before, and to push its own.
     transfers: Span,
     /// The shortest timeout with which members on the planned link are in time.
@@ -56,6 +58,7 @@ impl LinkAllowance {
         let bytes = blob.saturating_mul(longest * (ground.transfers(slot, drawn.len()) + COPIES as u64));
         let allowance = LinkAllowance {
             steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 8))).collect(),
+            turns: if manifest.data.is_private() { 1 } else { ground.state.control.closed.len() as u64 },
             transfers: Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)),
             least_timeout: Span::ZERO,
         };
@@ -245,7 +248,7 @@ impl Slots {
                     let unknown =
                         || Some(self.own_slot_time.or(self.certified_slot_time)?.times(UNKNOWN_SPEED));
                     let steps = steps.or_else(unknown)?;
-                    let since_turn = Span(steps.0 / self.deadlines.len() as u64);
+                    let since_turn = Span(steps.0 / allowance.turns);
                     ready = ready.max(open.opened + steps).max(turn + since_turn);
                 }
             }

@@ -29,6 +29,9 @@ const BACKOFF_STEPS: u32 = 4;
 const KEEPS_UP: u32 = 3;
 /// After this many its timeouts are forgotten.
 const RELIABLE: u32 = 8;
+/// A skipped site is retried once it has been counted in this many slots, doubled for each of its timeouts. If its minimum of rows
+/// takes most of a round, it cannot be early for every slot, however well it keeps up.
+const SITE_COUNTS: u32 = 2;
 
 /// What is known about a member that caused a timeout.
 #[derive(Debug, Default)]
@@ -51,6 +54,8 @@ struct Miss {
     slots: u32,
     /// The lowest speed with which the member has been counted since.
     slowest: u32,
+    /// The slots that have counted the member since.
+    counts: u32,
 }
 
 /// Who is to blame when a slot closes without a member that it waited for.
@@ -126,8 +131,8 @@ impl Stragglers {
         if straggler.skipped.is_some() {
             return;
         }
-        straggler.skipped =
-            Some(Miss { at: now, height: control.height, slots: control.closed[0], slowest: u32::MAX });
+        let (height, slots) = (control.height, control.closed[0]);
+        straggler.skipped = Some(Miss { at: now, height, slots, slowest: u32::MAX, counts: 0 });
         straggler.proven |= member.counted > 0;
         if blame == Blame::Member || blame == Blame::Deadline && !straggler.proven {
             straggler.timeouts = straggler.timeouts.saturating_add(1);
@@ -135,14 +140,17 @@ impl Stragglers {
     }
 
     /// The head block counted `member`.
-    pub(super) fn counted(&mut self, member: &Member, head: Height) {
+    pub(super) fn counted(&mut self, member: &Member, head: Height, is_site: bool) {
         let Some(straggler) = self.0.get_mut(&member.key) else { return };
         straggler.proven = true;
         straggler.height = straggler.height.max(head);
-        // A machine that was busy with something else has recovered.
+        let enough = SITE_COUNTS.saturating_mul(2_u32.saturating_pow(straggler.timeouts));
         straggler.skipped.take_if(|miss| {
+            miss.counts = miss.counts.saturating_add(1);
             miss.slowest = miss.slowest.min(if member.speed == 0 { u32::MAX } else { member.speed });
-            member.speed / 2 >= miss.slowest
+            // A machine that was busy with something else has recovered.
+            let has_recovered = member.speed / 2 >= miss.slowest;
+            has_recovered || is_site && miss.counts >= enough
         });
         let on_all_streams = member.missed.iter().all(|missed| *missed == 0);
         match if on_all_streams { member.recent.trailing_ones() } else { 0 } {

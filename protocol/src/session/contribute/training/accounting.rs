@@ -137,6 +137,7 @@ impl Shared {
         // Steps past the due one are in this contribution: the next does not make up for them.
         let made_up = if self.charter.manifest.method.trains_on() { 0 } else { period };
         stream.due = stream.due.max(at.saturating_sub(made_up)) + period;
+        self.leave_time_for_rows(slot.stream, at);
     }
 
     pub(super) fn restore_announced(&mut self, slot: Slot, work: ClaimedWork) {

@@ -106,6 +106,22 @@ impl Shared {
         }
     }
 
+    /// Postpones the other streams after a contribution to `sent` at step `at`. If a site sent one of them too early and waited
+    /// for its certificate, too few steps would be left for its minimum of rows before the next turn of `sent`.
+    pub(super) fn leave_time_for_rows(&mut self, sent: u16, at: u64) {
+        if self.charter.manifest.method.trains_on() || self.finish_at.is_some() {
+            return;
+        }
+        let (schedule, least) = (self.own_schedule(), self.least_samples.div_ceil(self.samples_per_step()));
+        for (index, stream) in (0..).zip(&mut self.streams).filter(|(index, _)| *index != sent) {
+            let turn = schedule.due(index, u32::from(index < sent));
+            let lacking = least.saturating_sub(schedule.due(sent, 1) - turn);
+            if lacking > 0 {
+                stream.due = stream.due.max(at + lacking.min(turn - schedule.due(sent, 0)));
+            }
+        }
+    }
+
     /// The schedule in this peer's own steps.
     fn own_schedule(&self) -> SyncSchedule {
         SyncSchedule::spread(self.period(), self.streams.len() as u16)

@@ -173,18 +173,24 @@ pub(super) fn open_slot(shared: &Shared, index: usize, state: &State) -> Option<
     shared.may_contribute(slot).then_some(slot)
 }
 
-/// The due stream whose slot comes first, preferring one that can take a contribution.
+/// The due stream whose slot comes first, preferring one that can take a contribution. None goes before an earlier one that still
+/// lacks a site's minimum of rows, or the site would stay out of phase.
 fn due_stream(shared: &Shared, state: &State) -> Option<usize> {
+    let open_turn = |index: usize| turn(shared, index, state.control.closed[index]);
+    let lacks_rows = |index: &usize| {
+        shared.streams[*index].steps > 0
+            && !shared.has_update(*index)
+            && open_slot(shared, *index, state).is_some()
+    };
+    let last = (0..shared.streams.len()).filter(lacks_rows).map(open_turn).min().unwrap_or(u64::MAX);
     let is_due = |index: &usize| {
         let (stream, ordinal) = (&shared.streams[*index], state.control.closed[*index]);
         let is_for_others =
             state.control.has_draw(ordinal) && !shared.drawn.contains(&ordinal) && !stream.has_sent(ordinal);
         stream.due <= shared.step && shared.has_update(*index) && stream.encoding.is_none() && !is_for_others
     };
-    let first = |index: &usize| {
-        (open_slot(shared, *index, state).is_none(), turn(shared, *index, state.control.closed[*index]))
-    };
-    (0..shared.streams.len()).filter(is_due).min_by_key(first)
+    let first = |index: &usize| (open_slot(shared, *index, state).is_none(), open_turn(*index));
+    (0..shared.streams.len()).filter(is_due).filter(|index| open_turn(*index) <= last).min_by_key(first)
 }
 
 /// A stream that other peers may be waiting for while this peer waits: one whose slot comes before
