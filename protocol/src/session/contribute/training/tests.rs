@@ -127,11 +127,19 @@ fn a_peer_that_waits_for_a_certificate_contributes_to_earlier_slots_first() {
 #[test]
 fn a_waiting_site_takes_the_steps_that_an_earlier_slot_needs_for_its_rows() {
     let mut peer = Peer::new();
-    peer.training.require_samples(6 * peer.training.samples_per_step());
     (peer.training.shared.streams[0].due, peer.training.shared.streams[0].encoded_at) = (100, 2);
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 6));
+    peer.training.require_samples(6 * peer.training.samples_per_step());
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 8));
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Certificate));
+}
+
+#[test]
+fn a_site_sends_no_stream_before_an_earlier_one_that_lacks_rows() {
+    let mut peer = Peer::new();
+    peer.training.require_samples(6 * peer.training.samples_per_step());
+    peer.training.shared.streams[0].encoded_at = 2;
+    assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 8));
 }
 
 #[test]
