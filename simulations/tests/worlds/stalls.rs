@@ -200,7 +200,7 @@ fn a_member_that_was_offline_gets_the_final_model_from_a_peer_that_keeps_serving
     complete(&mut world, 2_200);
 }
 
-/// Such a site cannot catch up by sending a fragment after fewer steps.
+/// Other members catch up by sending a fragment after fewer steps, which the minimum of rows forbids.
 #[test]
 fn a_site_whose_minimum_of_rows_fills_most_of_a_round_is_counted_in_full_again() {
     const LEAST_STEPS: u64 = 5;

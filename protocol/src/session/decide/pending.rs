@@ -41,8 +41,8 @@ impl Pending {
         self.stands.remove(key);
     }
 
-    /// Drops the request of a peer that has disconnected, and that asks again if it returns. A voter that restarts before the
-    /// admission would not know that this member is gone, and would wait for it until the deadline.
+    /// Drops the join request of a peer that has disconnected. It asks again if it returns. If it were admitted, a voter that
+    /// has restarted meanwhile would not know that it is gone, and would wait for it until the deadline.
     pub(crate) fn forget_join(&mut self, key: &PeerKey) {
         self.joins.remove(key);
     }

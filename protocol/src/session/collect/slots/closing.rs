@@ -32,7 +32,8 @@ const PLANNED_EXCHANGES: u64 = 3;
 pub(super) struct LinkAllowance {
     /// For each member's steps: an eighth longer than at its certified speed, if it has one.
     steps: Vec<Option<Span>>,
-    /// The turns among which those steps are divided. A site may need them all in one turn, for its minimum of rows.
+    /// Those steps are spread over this many fragments. It is 1 for sites, which may need a whole round's steps before a single
+    /// fragment has their minimum of rows.
     turns: u64,
     /// To fetch the others' contributions to the slot before, and to push its own.
     transfers: Span,
