@@ -130,8 +130,9 @@ class Member:
                 case kind if kind == last:
                     return command, is_written
                 case "read":
-                    self.unsent_steps *= command["start"] > 0
-                    self.unread.read((command["start"], command["end"]))
+                    if not command.get("merges"):
+                        self.unsent_steps *= command["start"] > 0
+                        self.unread.read((command["start"], command["end"]))
                     self._staging.read(command["start"], command["end"], self._send)
                 case "write" | "add" as kind:
                     self._staging.write(command["start"], command["end"], self._fill, adds=kind == "add")

@@ -180,3 +180,27 @@ def test_no_fragment_leaves_with_too_few_rows_at_the_end(folders, monkeypatch, s
     assert peer.is_complete
     for counts in sent.values():
         assert counts[-1] >= 10 and not any(0 < after - before < 5 for before, after in pairwise(counts)), sent
+
+
+@pytest.mark.parametrize("steps", [15, 20])
+def test_a_later_merge_lets_no_update_leave_with_too_few_rows(folders, monkeypatch, steps):
+    """Each step moves a weight of its own. A fragment is read to be sent, and again to be merged one step later."""
+    configure(folders[0], "require-rows = 80")
+    model = nn.Linear(32, 1, bias=False)
+    nn.init.zeros_(model.weight)
+    optimizer, moved, read = torch.optim.SGD(model.parameters(), 1), [], Staging.read
+
+    def recording(*arguments):
+        moved.append(model.weight.count_nonzero().item())
+        return read(*arguments)
+
+    monkeypatch.setattr(Staging, "read", recording)
+    options = {"batch_size": 16, "period": 5, "epochs": None, "stop_at": 16 * steps, "outer_learning_rate": 0.7}
+    with create(folders[0], model, optimizer, private=True, least_step=300_000, **options) as peer:
+        for step, _ in enumerate(peer.steps(512)):
+            model.weight.grad = -torch.eye(32)[step : step + 1]
+            optimizer.step()
+            peer.step(1.0)
+    sent = [0, *moved[::2]]
+    assert peer.is_complete and moved[1] > moved[0] and sent[-1] >= 10, moved
+    assert not any(0 < after - before < 5 for before, after in pairwise(sent)), moved

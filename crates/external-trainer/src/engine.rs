@@ -11,7 +11,7 @@ use driftless_protocol::agreed::state::PAGE_VALUES;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::session::contribute::worker::{
-    Engine, EngineFailure, Evaluation, Samples, corrected, encoded_difference,
+    Engine, EngineFailure, Evaluation, Samples, corrected, encoded_difference, merged,
 };
 use serde_json::{Value, json};
 
@@ -43,6 +43,8 @@ pub struct ScriptEngine {
     rate_factor: f32,
     /// Whether the next steps need a fresh optimizer, even if another script takes them.
     starts_afresh: bool,
+    /// Whether parameters are read for a merge. The script takes any other read for an update that is sent.
+    is_merging: bool,
     seed: [u8; 32],
     /// The length of the shared dataset.
     shared: Option<u64>,
@@ -82,6 +84,7 @@ impl ScriptEngine {
             schedule,
             rate_factor: 1.0,
             starts_afresh: false,
+            is_merging: false,
             seed,
             shared: shared_length(manifest),
             own,
@@ -269,7 +272,7 @@ impl Engine for ScriptEngine {
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
         let script = self.script(0)?;
         pieces(&range, &self.port.description.added).try_for_each(|(Range { start, end }, part)| {
-            let command = json!({ "command": "read", "start": start, "end": end });
+            let command = json!({ "command": "read", "start": start, "end": end, "merges": self.is_merging });
             self.call(&script, &command, &[], bytemuck::cast_slice_mut(&mut into[part]))
         })
     }
@@ -345,6 +348,13 @@ impl Engine for ScriptEngine {
             return corrected(self, ranges, correction);
         };
         self.add(&script, ranges, pages)
+    }
+
+    fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
+        self.is_merging = true;
+        let result = merged(self, ranges, outer, alpha);
+        self.is_merging = false;
+        result
     }
 
     /// The script saves its own state, and loads it before it attaches.
