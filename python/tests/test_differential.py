@@ -80,14 +80,16 @@ def check_schedule(settings, record, alone):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_script_follows_the_rule(seed, folders):
     print(settings := Settings(seed))
-    alone = Script(folders[2], settings, settings.rows).result()
     session = {"dir": folders[0], "private": settings.is_private, "seed": 1}
     session["start_with"] = 1 if settings.peers in ("lone", "resumed") else 2
+    # Some refused scripts miscount their epochs, and so fail without Driftless too.
+    if expected := refusal_of_creator(settings):
+        check_refusal(Script(folders[0], settings, settings.rows, session).result(), expected)
+        return
+    alone = Script(folders[2], settings, settings.rows).result()
     interruption = [len(alone.batches) * 2 // 3] * (settings.peers == "resumed")
     creator = Script(folders[0], settings, settings.rows, session, *interruption)
-    if expected := refusal_of_creator(settings):
-        check_refusal(creator.result(), expected)
-    elif settings.peers == "lone":
+    if settings.peers == "lone":
         check_lone_peer(settings, creator.result(), alone)
     elif settings.peers == "resumed":
         assert not creator.result().is_complete
