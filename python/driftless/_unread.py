@@ -10,9 +10,9 @@ Fragment = tuple[int, int]
 
 
 class UnreadSteps:
-    """The script's steps in each fragment since the node last read it to send it. At first there is one fragment.
+    """The script's steps in each fragment since it was last sent. Before that, the whole model is one fragment.
 
-    The node counts every step that it orders. So a fragment that lacks one gets no other until the node has read it.
+    The node counts every step that it orders. So a fragment that lacks one gets no other until it has been sent.
     """
 
     def __init__(self, parameters: Parameters, drift: Drift) -> None:
