@@ -657,8 +657,8 @@ class Peer:
             # From now on the first round waits for this site, so no other site's rows are counted meanwhile.
             if self._first_end and self._is_total_used and self._member.is_first_run:
                 self._fix_length(self._first_end)
+            self._schedules.has_unknown_length = self._is_site and not self._is_creator and not self._own_length
             self._own_length = self._own_length or self._total_steps
-            self._schedules.has_own_length = self._is_site and not self._is_creator
             if not self._member.has_ended and (self._member.resumed or not self._is_creator):
                 self._randomness = Randomness(self._member.group.lead(lambda: entropy().getrandbits(64)), self._warn)
         if self._randomness and loader:

@@ -43,7 +43,11 @@ class Position:
 
     def lead(self, pace: Fraction, span: Fraction | None = None) -> int:
         """How far the session is ahead of the script in what happens `pace` times a step, or `span` times in all."""
-        return math.floor((span or pace * self.length) * self.share) - math.floor(pace * self.taken)
+        whole = pace * self.length
+        # Scripts often give a scheduler one spare step, which they never take.
+        if span and span != whole + 1:
+            whole = span
+        return math.floor(whole * self.share) - math.floor(pace * self.taken)
 
 
 class _Followed:
@@ -176,8 +180,8 @@ class Schedules:
         self._highest_progress = 0.0
         # A script that has run before may have restored its schedulers, but the session still knows better.
         self.is_first_run = True
-        # A site that has joined has sized its schedulers by rows that the session does not know.
-        self.has_own_length = False
+        # A site that has joined has sized its schedulers by its own rows, and only a framework tells us its steps.
+        self.has_unknown_length = False
         self.paces: dict[str, Fraction] = {}
 
     @property
@@ -206,7 +210,7 @@ class Schedules:
                 and not isinstance(one, ReduceLROnPlateau)
                 and id(one) not in self._followed
             ):
-                span = _stated_length(one) if self.has_own_length and pace is None else None
+                span = _stated_length(one) if self.has_unknown_length and pace is None else None
                 self._followed[id(one)] = _Observed(one, pace, one.last_epoch * self.is_first_run, span)
 
     def remove(self) -> None:

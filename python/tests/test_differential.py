@@ -12,8 +12,8 @@ from scripts import Settings
 # A plain loop, a hand-stepped schedule, a smaller site and min_epochs. None needs TRL.
 QUICK = [2, 7, 107, 124]
 # A schedule did not follow a changing accumulation, began a resumed run with an epoch at its first rate, stayed an
-# epoch ahead, or was stepped beyond its end by the script's empty epochs.
-REGRESSIONS = [5020, 5109, 705671256, 705671344, 705671314, 227287955, 227288016]
+# epoch ahead, or was stepped beyond its end by the script's empty epochs or at a smaller site.
+REGRESSIONS = [5020, 5109, 705671256, 705671344, 705671314, 227287955, 227288016, 570253957, 20448]
 FIRST = int(os.environ.get("DRIFTLESS_FIRST_SEED", 1000))
 SEEDS = [*QUICK, *(pytest.param(seed, marks=pytest.mark.long) for seed in [*REGRESSIONS, *range(FIRST, FIRST + 100)])]
 
