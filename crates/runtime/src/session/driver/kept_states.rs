@@ -71,12 +71,16 @@ impl KeptStates {
     }
 }
 
+/// Whether a change at this height may not show in the loss yet.
+fn is_recent(control: &ControlPage, height: Height) -> bool {
+    control.height < height + SETTLING_ROUNDS * control.closed.len() as u64
+}
+
 /// Whether the learning rate has only just changed. Such a state may look good, and yet lead back to a rate that is too high.
 pub(super) fn has_untried_rate(control: &ControlPage) -> bool {
-    let is_recent = |height: Height| control.height < height + SETTLING_ROUNDS * control.closed.len() as u64;
     let since_new_rate =
         control.changes().iter().skip_while(|(_, change)| !matches!(change, Change::LearningRate(_)));
-    since_new_rate.last().is_some_and(|(height, _)| is_recent(*height) || control.is_paused())
+    since_new_rate.last().is_some_and(|(height, _)| is_recent(control, *height) || control.is_paused())
 }
 
 /// Whether this change takes the learning rate above the session's own.
@@ -99,12 +103,14 @@ impl Driver {
         self.parts.charter.owner(control) == Some(me) || control.seat_of(&me).is_some()
     }
 
-    fn would_keep_head(&self) -> bool {
-        let control = &self.session.state().control;
+    fn can_keep_head(&self) -> bool {
         self.is_owner_or_voter()
-            && self.session.chain_end() <= control.height
-            && !has_untried_rate(control)
+            && self.session.chain_end() <= self.session.state().control.height
             && !self.parts.charter.manifest.method.is_exact()
+    }
+
+    fn would_keep_head(&self) -> bool {
+        self.can_keep_head() && !has_untried_rate(&self.session.state().control)
     }
 
     pub(super) fn validation_begins(&mut self) {
@@ -211,8 +217,11 @@ impl Driver {
 
     /// Keeps the head, whatever the budget of writes, if the owner asks for a learning rate that may ruin it.
     pub(super) fn keep_before(&mut self, changes: &[Change]) {
-        let height = self.session.state().control.height;
-        if changes.iter().any(is_high_rate) && height > self.kept.latest.0 && self.would_keep_head() {
+        let control = &self.session.state().control;
+        let (height, raised) = (control.height, high_rate_at(control));
+        // Just after another such rate, the state from before that one is the safer one to protect.
+        let is_new = height > self.kept.latest.0 && !(raised > 0 && is_recent(control, raised));
+        if changes.iter().any(is_high_rate) && is_new && self.can_keep_head() {
             self.keep_head(height + 1);
         }
     }
