@@ -117,8 +117,10 @@ fn a_voter_that_has_missed_a_members_departure_follows_the_others() {
 }
 
 #[test]
-fn a_peer_that_has_gone_since_it_asked_to_join_is_not_admitted() {
-    assert_eq!(try_out(&Draw::new(221_900_232)), Ok(()));
+fn restarted_voters_do_not_wait_for_a_newcomer_that_has_gone() {
+    for seed in [221_900_232, 391_297_497] {
+        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]

@@ -41,12 +41,6 @@ impl Pending {
         self.stands.remove(key);
     }
 
-    /// Drops the join request of a peer that has disconnected. It asks again if it returns. If it were admitted, a voter that
-    /// has restarted meanwhile would not know that it is gone, and would wait for it until the deadline.
-    pub(crate) fn forget_join(&mut self, key: &PeerKey) {
-        self.joins.remove(key);
-    }
-
     pub(crate) fn join_received(&mut self, cx: &Context, join: Signed<Join>) {
         if !cx.is_voter() || self.joins.len() >= MAX_PENDING || self.joins.contains_key(&join.by) {
             return;

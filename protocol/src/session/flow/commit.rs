@@ -120,7 +120,9 @@ impl Session {
 
     /// Makes `state` the head. All work in progress for the old head is void.
     pub(super) fn adopt(&mut self, now: Time, head: Hash, state: State) {
+        let parent = self.cx.height();
         self.cx.state = state;
+        self.note_absent_newcomers(parent);
         self.cx.head = head;
         self.follow.window.advanced(now, self.cx.head_at);
         self.cx.head_at = now;

@@ -1,5 +1,6 @@
 //! Handles peers that connect, disconnect and restart, and resends what they may have missed.
 
+use crate::agreed::block::Height;
 use crate::agreed::circle::Circle;
 use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::time::Time;
@@ -23,9 +24,8 @@ impl Session {
     }
 
     pub(in crate::session) fn peer_disconnected(&mut self, peer: PeerKey) {
-        let Session { cx, collect, decide, follow, restart, .. } = self;
+        let Session { cx, collect, follow, restart, .. } = self;
         cx.connected.remove(&peer);
-        decide.pending.forget_join(&peer);
         // If two peers dial each other at once, one connection is closed, often before anything was sent
         // on it.
         if follow.catch_up.has_greeted(&peer) {
@@ -35,6 +35,19 @@ impl Session {
         follow.catch_up.forget(&peer);
         follow.swarm.forget(&peer);
         restart.will_not_answer(&peer);
+    }
+
+    /// A voter does not wait for a new member to which it has no connection. That may have gone before it was admitted,
+    /// unseen by this voter.
+    pub(super) fn note_absent_newcomers(&mut self, parent: Height) {
+        let Session { cx, collect, .. } = self;
+        if !cx.is_voter() {
+            return;
+        }
+        let newcomers = cx.state.control.members.iter().filter(|member| member.joined > parent);
+        for member in newcomers.filter(|member| member.key != cx.me && !cx.connected.contains(&member.key)) {
+            collect.slots.note_absent(member.key);
+        }
     }
 
     /// A peer restarted. Everything sent to its old process is lost, and messages from the new one may

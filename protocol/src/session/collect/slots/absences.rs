@@ -125,6 +125,13 @@ impl Slots {
         }
     }
 
+    /// Records that a peer is not connected. The slots that open before it is do not wait for it.
+    pub(in crate::session) fn note_absent(&mut self, peer: PeerKey) {
+        if self.gone.len() < MAX_GONE {
+            self.gone.insert(peer);
+        }
+    }
+
     /// Records that this peer is back, and saw neither the open slots open nor these peers disconnect.
     pub(crate) fn came_back(&mut self, away: impl Iterator<Item = PeerKey>) {
         let away: BTreeSet<PeerKey> = away.take(MAX_GONE).collect();
