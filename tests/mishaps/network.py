@@ -226,5 +226,11 @@ class Home:
             if self._router == "ipv6":
                 self._route_ipv6()
 
+    def has_sent_to(self, other: "Home") -> bool:
+        """Whether the firewall knows the other host's newest IPv6 address."""
+        address = f"2a00:{other._number}:1::{other._ipv6_moves + 1}"
+        command = ["nsenter", f"--net={self._edge}", "conntrack", "--dump", "--family=ipv6", f"--dst={address}"]
+        return bool(subprocess.run(command, check=True, capture_output=True).stdout)
+
     def forget_flows(self) -> None:
         shell("conntrack --flush 2>/dev/null", inside=self._edge)

@@ -176,10 +176,17 @@ async def lan(session: Session, node: Node, mishap: Mishap) -> None:
 async def ipv6(session: Session, node: Node, mishap: Mishap) -> None:
     """A firewall opens only for the address that is dialled from. So a path is left only to the connected peers."""
 
+    def others() -> list[Node]:
+        nodes = session.nodes[1:] if node is session.creator else [session.creator]
+        return [other for other in nodes if any(other.events("block"))]
+
     async def is_connected() -> bool:
-        others = session.nodes[1:] if node is session.creator else [session.creator]
         paths = (await node.status()).get("paths", {})
-        return all(other.key in paths for other in others if any(other.events("block")))
+        return all(other.key in paths for other in others())
+
+    def is_announced() -> bool:
+        """If the router forgot its flows before this, no path would be left."""
+        return all(other.home.has_sent_to(node.home) for other in others())
 
     async def invite_again() -> None:
         async with node.busy:
@@ -190,6 +197,7 @@ async def ipv6(session: Session, node: Node, mishap: Mishap) -> None:
     node.home.renumber_ipv6()
     if node is session.creator:
         session.tasks.create_task(invite_again())
+    await until(f"the others know the new address of {node}", is_announced)
 
 
 async def reboot(session: Session, node: Node, mishap: Mishap) -> None:
