@@ -88,6 +88,18 @@ fn a_wrecked_model_is_rolled_back_and_ends_like_an_undisturbed_one() {
 }
 
 #[test]
+fn the_state_before_a_high_rate_is_kept_also_just_after_a_lower_rate() {
+    let creator = User::new();
+    let (mut first, _) = creator.creates("plays");
+    first.until("a counted round", |line| line["closed"][0]["counted"] == 1);
+    let lowered = creator.objects("change --pause --learning-rate 80%").remove(0);
+    creator.objects("change --learning-rate 3000% --yes");
+    eventually("the state from before the high rate", || {
+        status(&creator)["kept_heights"].as_array()?.contains(&lowered["height"]).then_some(())
+    });
+}
+
+#[test]
 fn an_owner_who_only_votes_gets_the_best_of_what_the_others_have_trained() {
     let (creator, member) = (User::new(), User::new());
     let (mut first, _second, _) = train_together(&creator, &member);
