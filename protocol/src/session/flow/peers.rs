@@ -37,8 +37,8 @@ impl Session {
         restart.will_not_answer(&peer);
     }
 
-    /// A voter does not wait for a new member to which it has no connection. That may have gone before it was admitted,
-    /// unseen by this voter.
+    /// A voter does not wait for a new member to which it has no connection. The member may have disconnected before it was
+    /// admitted, and this voter may have missed that.
     pub(super) fn note_absent_newcomers(&mut self, parent: Height) {
         let Session { cx, collect, .. } = self;
         if !cx.is_voter() {

@@ -219,7 +219,7 @@ impl Driver {
     pub(super) fn keep_before(&mut self, changes: &[Change]) {
         let control = &self.session.state().control;
         let (height, raised) = (control.height, high_rate_at(control));
-        // Just after another such rate, the state from before that one is the safer one to protect.
+        // Just after another high rate the head may be damaged already, and must not replace the state kept then.
         let is_new = height > self.kept.latest.0 && !(raised > 0 && is_recent(control, raised));
         if changes.iter().any(is_high_rate) && is_new && self.can_keep_head() {
             self.keep_head(height + 1);

@@ -125,7 +125,7 @@ impl Slots {
         }
     }
 
-    /// Records that a peer is not connected. The slots that open before it is do not wait for it.
+    /// Records that a peer is not connected. Slots that open before it connects do not wait for it.
     pub(in crate::session) fn note_absent(&mut self, peer: PeerKey) {
         if self.gone.len() < MAX_GONE {
             self.gone.insert(peer);
