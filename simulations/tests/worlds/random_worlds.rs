@@ -124,6 +124,11 @@ fn restarted_voters_do_not_wait_for_a_newcomer_that_has_gone() {
 }
 
 #[test]
+fn a_pause_during_a_checkpoint_does_not_exceed_the_budget_of_writes() {
+    assert_eq!(try_out(&Draw::new(391_305_822)), Ok(()));
+}
+
+#[test]
 fn a_slow_push_does_not_hold_up_a_blob_that_others_have() {
     assert_eq!(try_out(&Draw::new(900_005_799)), Ok(()));
 }

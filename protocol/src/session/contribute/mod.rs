@@ -60,8 +60,7 @@ impl Contribute {
         let every = cx.options.checkpoint_every.max(1);
         for (closing, counted) in block.closings().zip(counted) {
             let is_turn = closing.slot.stream == 0 && closing.slot.ordinal % every == every - 1;
-            self.orders.save |=
-                *counted && is_turn && !self.orders.is_saving() && cx.writes.checkpoints.is_due(now);
+            self.orders.save |= *counted && is_turn && !self.orders.is_saving();
             self.outgoing.closed(now, &cx.charter, closing.slot, *counted);
         }
         self.drop_lost_contributions(cx);
@@ -86,11 +85,8 @@ impl Contribute {
 
     /// Saves a checkpoint if this peer was selected before the last block and no longer is. Its pending
     /// work is counted at its next turn, which may be many slots away.
-    pub(crate) fn save_before_rest(&mut self, now: Time, cx: &Context) {
-        if !self.training.is_drawn()
-            && cx.writes.checkpoints.is_due(now)
-            && cx.charter.manifest.method.trains_on()
-        {
+    pub(crate) fn save_before_rest(&mut self, cx: &Context) {
+        if !self.training.is_drawn() && cx.charter.manifest.method.trains_on() {
             self.orders.request_save();
         }
     }

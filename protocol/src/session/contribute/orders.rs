@@ -193,7 +193,7 @@ impl Contribute {
             return false;
         }
         let ending = cx.is_complete() || stopping;
-        if let Some((order, work)) = self.upkeep(cx, ending) {
+        if let Some((order, work)) = self.upkeep(now, cx, ending) {
             self.orders.order(now, cx, order, work);
             return false;
         }
@@ -208,7 +208,7 @@ impl Contribute {
 
     /// Tasks that take priority over training: loading, resetting the optimizer after a rollback, evaluating, settling theta at
     /// the end, and saving.
-    fn upkeep(&mut self, cx: &Context, ending: bool) -> Option<(Order, Work)> {
+    fn upkeep(&mut self, now: Time, cx: &Context, ending: bool) -> Option<(Order, Work)> {
         if let Some(bytes) = self.orders.restore.take() {
             return Some((Order::Restore, Work::Restore(bytes)));
         }
@@ -229,8 +229,10 @@ impl Contribute {
         if ending && let Some(work) = self.training.settle(&cx.state) {
             return Some((Order::Change, work));
         }
-        let saves =
+        let is_wanted =
             self.training.is_settled() && !self.orders.is_saving() && std::mem::take(&mut self.orders.save);
+        // The budget is checked only now, because another checkpoint may have been written since the request.
+        let saves = is_wanted && (ending || cx.writes.checkpoints.is_due(now));
         saves.then(|| (Order::Save(cx.height(), self.training.save()), Work::Save))
     }
 

@@ -85,7 +85,7 @@ impl Session {
         let was_selected = self.contribute.training.is_drawn();
         self.begin_height(now);
         if was_selected && !durable {
-            self.contribute.save_before_rest(now, &self.cx);
+            self.contribute.save_before_rest(&self.cx);
         }
         if was_selected && !durable && counted.contains(&false) {
             self.announce_return();
