@@ -183,9 +183,9 @@ def hub_layouts() -> Findings:
     yield from run("python3", ROOT / "tests/hub_layouts.py")
 
 
-def python_examples() -> Findings:
+def python_tests(selection: str) -> Findings:
     install("apollo-torch==1.0.3", "torchao==0.18.0", "trl==1.20.0")
-    yield from run("pytest -m long --ignore=python/tests/test_differential.py", folder=ROOT)
+    yield from run(f"pytest -m long {selection}", folder=ROOT)
 
 
 def differential() -> Findings:

@@ -227,7 +227,16 @@ SITES_AND_SCRIPTS = {
         "`diloco` and `synchronous` agree with plain PyTorch, within the noise between seeds.",
         partial(run, "python3", STYLES, "baselines", figures=[r"^(\w+): loss .* apart {apart}, noise {noise}"]),
     ),
-    "python": Part("The slower Python examples work.", checks.python_examples, minutes=18),
+    "python/fine-tuning": Part(
+        "The slower tests of fine-tuning with PyTorch pass.",
+        partial(checks.python_tests, "python/tests/test_finetune.py"),
+    ),
+    "python/others": Part(
+        "The other slow Python tests and examples pass.",
+        partial(
+            checks.python_tests, "--ignore=python/tests/test_finetune.py --ignore=python/tests/test_differential.py"
+        ),
+    ),
     "scripts/differential": Part(
         "100 new seeded scripts train with Driftless as they do alone, or are refused.", checks.differential
     ),
