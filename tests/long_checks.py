@@ -17,11 +17,14 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
+from builds import cargo
 from findings import Figure, Findings, results, run, within
 from needs import PYTHON, ROOT
 from run import MISHAPS
 
-SIMULATIONS = "cargo test --release -p driftless-sim --test worlds"
+SIMULATIONS = cargo("test", "--test=worlds")
+# Most of the time, a test of this kind waits for one process that imports PyTorch, or for a round.
+TWO_AT_A_TIME = "--numprocesses=2"
 
 
 def sweep(file: str, *values: str, out: str = "sweep") -> list[Any]:
@@ -97,6 +100,10 @@ def billion_with_fast_links() -> Findings:
     expected = (4 * 63 * update + 60 * result) * 1e9 / 4096
     yield from within("traffic, relative to that of the fast voters' codecs", sent / expected, 0.95, 1.1)
     yield Figure("bytes for 4,096 values of an update", update)
+
+
+def planned_link() -> Findings:
+    yield from run("", *SIMULATIONS, "late_friends_train_at_every_size", "--", "--ignored", "--nocapture", folder=ROOT)
 
 
 def speedup_estimates() -> Findings:
@@ -184,14 +191,13 @@ def hub_layouts() -> Findings:
 
 
 def python_tests(selection: str) -> Findings:
-    install("apollo-torch==1.0.3", "torchao==0.18.0", "trl==1.20.0")
+    install("apollo-torch==1.0.3", "pytest-xdist==3.9.0", "torchao==0.18.0", "trl==1.20.0")
     yield from run(f"pytest -m long {selection}", folder=ROOT)
 
 
 def differential() -> Findings:
-    install("trl==1.20.0")
     os.environ["DRIFTLESS_FIRST_SEED"] = str(random.randrange(1000, 10**9))
-    yield from run("pytest -m long python/tests/test_differential.py", folder=ROOT)
+    yield from python_tests(f"{TWO_AT_A_TIME} python/tests/test_differential.py")
 
 
 def exports() -> Findings:

@@ -122,8 +122,8 @@ LARGE_SESSIONS = {
     ),
     "planned-link": Part(
         "From 1M to 8B parameters, late peers on home links train, and sessions take their planned time within 25%.",
-        partial(run, f"{checks.SIMULATIONS} late_friends_train_at_every_size -- --ignored --nocapture", folder=ROOT),
-        build=partial(subprocess.run, [*checks.SIMULATIONS.split(), "--no-run"], cwd=ROOT, check=True),
+        checks.planned_link,
+        build=partial(subprocess.run, [*checks.SIMULATIONS, "--no-run"], cwd=ROOT, check=True),
     ),
 }
 
@@ -229,7 +229,7 @@ SITES_AND_SCRIPTS = {
     ),
     "python/fine-tuning": Part(
         "The slower tests of fine-tuning with PyTorch pass.",
-        partial(checks.python_tests, "python/tests/test_finetune.py"),
+        partial(checks.python_tests, f"{checks.TWO_AT_A_TIME} python/tests/test_finetune.py"),
     ),
     "python/others": Part(
         "The other slow Python tests and examples pass.",
