@@ -3,8 +3,9 @@
 import json
 import re
 import shlex
+import statistics
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -27,6 +28,17 @@ def figures_and_failures(findings: Iterable[Finding]) -> tuple[dict[str, float],
     found = list(findings)
     figures = {one.name: float(f"{one.value:.6g}") for one in found if isinstance(one, Figure)}
     return figures, [one for one in found if isinstance(one, str)]
+
+
+def medians(check: Callable[[], Findings]) -> Findings:
+    """Replaces the repeated measurements of each figure with their median."""
+    values: dict[str, list[float]] = {}
+    for one in check():
+        if isinstance(one, Figure):
+            values.setdefault(one.name, []).append(one.value)
+        else:
+            yield one
+    yield from (Figure(name, statistics.median(runs)) for name, runs in values.items())
 
 
 def within(name: str, value: float, least: float, most: float) -> Findings:

@@ -12,7 +12,7 @@ import macos_check
 import readme_speedup
 import stored_runs
 from engine_checks import VALIDATION_LAYER, build_unit_tests
-from findings import Figure, Findings, run
+from findings import Figure, Findings, medians, run
 from needs import ROOT
 from stored_runs import DICTIONARY, PYTHON_MANUAL, SMOLLM2
 
@@ -195,11 +195,12 @@ LINKS_AND_LIMITS = {
     **{
         f"links/{name}": Part(
             "Real nodes keep the published bounds under loss, delay and other traffic. It uses BBR.",
-            command(f"driftless-measure links {cases}", *LINK_FIGURES),
+            partial(medians, command(f"driftless-measure links {cases}", *LINK_FIGURES)),
             "root ip nft /dev/net/tun",
         )
         for name, cases in (
-            ("loss", "clean loss heavy-loss extreme-loss"),
+            # At 10% loss, the window is reduced at random times, and single runs have given 5.6 to 7.9 Mbit/s.
+            ("loss", "clean loss heavy-loss" + 3 * " extreme-loss"),
             ("household", "ping sixteen-peers beside-tcp short-queues two-nodes"),
         )
     },

@@ -11,7 +11,7 @@ import long
 import long_record as record
 import pytest
 import speedup_plot
-from findings import Figure, Stale, figures_and_failures, run, within
+from findings import Figure, Stale, figures_and_failures, medians, run, within
 from long_needs import REMEDIES
 from long_parts import PARTS, QUICK_PARTS, Part
 from manual_figures import claims, claims_in, contradictions
@@ -77,6 +77,11 @@ def test_the_record_lists_every_part_once_and_every_need_has_a_remedy():
 def test_a_figure_must_be_the_rounded_measurement(text, agrees):
     (claim,) = claims_in("page", f"| 8 | {text} |")
     assert any(contradictions([claim], "a/b", {"rounds": 2133.4, "loss": math.nan})) != agrees
+
+
+def test_repeated_figures_give_their_median_and_every_failure_is_kept():
+    found = [Figure("rate", 7.0), Figure("rate", 9.0), "missed", Figure("ping", 22), Figure("rate", 1.0)]
+    assert figures_and_failures(medians(lambda: iter(found))) == ({"rate": 7.0, "ping": 22}, ["missed"])
 
 
 def test_failed_parts_come_first_and_then_the_oldest():
