@@ -23,7 +23,7 @@ from needs import PYTHON, ROOT
 from run import MISHAPS
 
 SIMULATIONS = cargo("test", "--test=worlds")
-# Most of the time, a test of this kind waits for one process that imports PyTorch, or for a round.
+# A test of fine-tuning or of a seeded script keeps only about one core busy.
 TWO_AT_A_TIME = "--numprocesses=2"
 
 
@@ -174,7 +174,8 @@ def sites(*options: str) -> Findings:
 
 def skew() -> Findings:
     install("flwr==1.42.0")
-    # MKL otherwise rounds differently on Intel and AMD, which moves an unstable run by six points.
+    # MKL otherwise rounds differently on Intel and AMD, which moves an unstable run by six points. Setting this after
+    # the script's imports has no effect.
     os.environ["MKL_CBWR"] = "COMPATIBLE"
     script, figures = ROOT / "python/benchmarks/skew/run.py", [r"^(\S+ \w+): {accuracy} \({worst}\)"]
     cells = r"^(dirichlet|two-classes|equal)/mlp/sgd(/tenfold-rate\+20-rounds)?$"

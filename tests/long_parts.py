@@ -199,8 +199,8 @@ LINKS_AND_LIMITS = {
             "root ip nft /dev/net/tun",
         )
         for name, cases in (
-            # At 10% loss, the window is reduced at random times, and single runs have given 5.6 to 7.9 Mbit/s.
-            ("loss", "clean loss heavy-loss" + 3 * " extreme-loss"),
+            # Single runs at 10% loss vary from 5.6 to 7.9 Mbit/s.
+            ("loss", "--runs=3 clean loss heavy-loss extreme-loss"),
             ("household", "ping sixteen-peers beside-tcp short-queues two-nodes"),
         )
     },

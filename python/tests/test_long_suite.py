@@ -43,7 +43,7 @@ def test_the_readmes_plot_shows_the_stored_runs_and_their_recorded_speedup():
 def test_the_whole_jobs_speedup_follows_from_its_times_and_the_loss_of_smollm2():
     times, loss = (record.read()[part].figures for part in ("whole-job", "worth-tuning/smollm2"))
     saved = 30e6 / 3000 / 60 * (1 - loss["worth"] / 4)
-    speedup = f"{(times['30M alone'] - saved) / times['30M together']:.1f}"
+    speedup = math.floor(10 * (times["30M alone"] - saved) / times["30M together"]) / 10
     assert f"speedup at {speedup}, including downloads" in (ROOT / "README.md").read_text()
     assert f"with all downloads | 4 | {speedup} |" in (ROOT / "docs/research/benchmarks.md").read_text()
 
