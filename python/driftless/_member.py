@@ -22,7 +22,7 @@ from driftless._group import Group
 from driftless._local import LOCAL_FILE, check_stored
 from driftless._node import Node
 from driftless._normalization import Normalization
-from driftless._opening import Opened, has_taken_part, script_folder
+from driftless._opening import Opened, has_taken_part, is_complete, script_folder
 from driftless._optimizers import FreshState
 from driftless._parameters import Parameters, fingerprint, write
 from driftless._rates import RateScale
@@ -106,7 +106,8 @@ class Member:
         """Loads the checkpoint, and tells the node that this script can train."""
         if self.has_begun or self.has_ended:
             return
-        self.resumed = self.checkpoint.load()
+        # A complete session's node may still accept a script, whose model already has values newer than the checkpoint.
+        self.resumed = not self.group.lead(lambda: is_complete(self.node)) and self.checkpoint.load()
         self.has_begun = True
         pid = os.getpid() if self.obeys_limits else None
         revision = REVISION if self.measure is None else _MEASURING_REVISION

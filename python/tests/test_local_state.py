@@ -3,6 +3,7 @@
 import contextlib
 import math
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -14,6 +15,7 @@ import driftless
 from driftless import _parameters
 from driftless._checkpoint import Checkpoint
 from driftless._group import Group
+from driftless._node import Node
 
 
 @pytest.mark.parametrize("is_large", [False, True])
@@ -31,11 +33,18 @@ def test_a_moving_average_survives_an_interruption_and_a_run_after_the_end(folde
                 model.average.data.add_(1)
                 if (steps := steps + 1) == interrupted_at:
                     raise KeyboardInterrupt
+        descriptions.append(peer._member.description)
         return steps, model.average[0].item()
 
+    descriptions = []
     assert run(10) == (10, 10)
     steps, average = run(None)
     assert average == 10 + steps and run(None) == (0, average)
+    # On a busy machine, a script attaches before the node has found its session complete.
+    end, connect = {"command": "end", "complete": True, "error": None}, Node.connect
+    early = Mock(description=descriptions[0], receive=Mock(return_value=end))
+    monkeypatch.setattr(Node, "connect", lambda node: connect(node) or early)
+    assert run(None) == (0, average)
     command(folders[0], "export", "--out", tmp_path / "out")
     assert load_file(tmp_path / "out/model.safetensors")["average"].tolist() == [average] * 3
 
