@@ -174,9 +174,6 @@ def sites(*options: str) -> Findings:
 
 def skew() -> Findings:
     install("flwr==1.42.0")
-    # MKL otherwise rounds differently on Intel and AMD, which moves an unstable run by six points. Setting this after
-    # the script's imports has no effect.
-    os.environ["MKL_CBWR"] = "COMPATIBLE"
     script, figures = ROOT / "python/benchmarks/skew/run.py", [r"^(\S+ \w+): {accuracy} \({worst}\)"]
     cells = r"^(dirichlet|two-classes|equal)/mlp/sgd(/tenfold-rate\+20-rounds)?$"
     yield from run("python3", script, ROOT / "python/tests/data", f"--cells={cells}", figures=figures)

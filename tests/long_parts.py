@@ -199,7 +199,6 @@ LINKS_AND_LIMITS = {
             "root ip nft /dev/net/tun",
         )
         for name, cases in (
-            # Single runs at 10% loss vary from 5.6 to 7.9 Mbit/s.
             ("loss", "--runs=3 clean loss heavy-loss extreme-loss"),
             ("household", "ping sixteen-peers beside-tcp short-queues two-nodes"),
         )

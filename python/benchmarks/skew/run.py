@@ -28,6 +28,9 @@ METHODS: dict[str, Callable[[Cell, Consortium, int], Outcome]] = {
     "fedavg": emulated.fedavg,
     "fedprox": partial(emulated.fedavg, proximal=0.1),
 }
+SEEDS = range(11, 14)
+# These runs are unstable, so another CPU's rounding moves a mean of three seeds by up to six points.
+MORE_SEEDS = {"two-classes/mlp/sgd/tenfold-rate+20-rounds": range(11, 71)}
 # The cells in which real sessions run beside the emulator.
 REAL = {
     "two-classes/mlp/sgd": ["real"],
@@ -72,7 +75,8 @@ def main() -> None:
     torch.set_num_threads(1)
     torch.set_flush_denormal(True)
     for cell in (cell for cell in cells() if re.search(arguments.cells, str(cell))):
-        outcomes = {method: mean(method, cell, arguments.folder, range(11, 14)) for method in methods_of(cell)}
+        seeds = MORE_SEEDS.get(str(cell), SEEDS)
+        outcomes = {method: mean(method, cell, arguments.folder, seeds) for method in methods_of(cell)}
         for method, one in outcomes.items():
             print(f"{cell} {method}: {one.accuracy:.1f} ({one.worst_site:.1f}), {one.megabytes:.2f} MB", flush=True)
         missed += [f"{cell}: {miss}" for miss in disagreements(outcomes)]
