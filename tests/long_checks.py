@@ -202,7 +202,8 @@ def differential() -> Findings:
 
 def exports() -> Findings:
     """conda-forge's llama.cpp lacks the converter, which the source of its Python binding has."""
-    install("sentencepiece", "protobuf")
+    # Flower, which `skew` installs, leaves a protobuf that is too old for sentencepiece.
+    install("sentencepiece==0.2.3", "protobuf==7.37.1")
     # Each has its own version of the library ggml.
     for name, version in (("llama.cpp", "9222"), ("ollama", "0.24.0")):
         yield from run(f"micromamba create --quiet --yes --prefix ./{name} -c conda-forge {name}={version}=cpu*")
