@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
+use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// The bytes that this user may still write on the file system of `path`.
 pub fn free_disk(path: &Path) -> io::Result<u64> {
@@ -47,9 +47,38 @@ fn usage(pid: Pid) -> Option<(u64, u64)> {
     system.process(pid).map(|process| (process.accumulated_cpu_time(), process.memory()))
 }
 
-/// The CPU time of the process with this ID so far.
-pub fn cpu_time_of(pid: u32) -> Option<Duration> {
-    usage(Pid::from_u32(pid)).map(|(time, _)| Duration::from_millis(time))
+/// Calls `each` for the process with this ID and for all that descend from it.
+fn for_family(pid: u32, mut each: impl FnMut(&Process)) -> Option<()> {
+    let mut system = System::new().ok()?;
+    system.refresh_processes_specifics(
+        ProcessesToUpdate::All,
+        false,
+        ProcessRefreshKind::nothing().without_tasks().with_cpu(),
+    );
+    let mut waiting = vec![system.process(Pid::from_u32(pid))?];
+    let mut others: Vec<&Process> =
+        system.processes().values().filter(|other| other.pid().as_u32() != pid).collect();
+    while let Some(parent) = waiting.pop() {
+        each(parent);
+        // Windows keeps the ID of a parent that has ended, and may give that ID to a new process.
+        let is_child = |other: &mut &Process| {
+            other.parent() == Some(parent.pid()) && other.start_time() >= parent.start_time()
+        };
+        waiting.extend(others.extract_if(.., is_child));
+    }
+    Some(())
+}
+
+/// The CPU time so far of the process with this ID and of its living descendants.
+pub fn family_cpu_time(pid: u32) -> Option<Duration> {
+    let mut milliseconds = 0;
+    for_family(pid, |process| milliseconds += process.accumulated_cpu_time())?;
+    Some(Duration::from_millis(milliseconds))
+}
+
+/// Kills the process with this ID and its descendants.
+pub fn kill_family(pid: u32) {
+    for_family(pid, |process| _ = process.kill());
 }
 
 impl Companion {
@@ -126,5 +155,31 @@ impl LoadMeter {
         let others: u64 = companions().iter().filter_map(|(pid, _)| Some(usage(*pid)?.1)).sum();
         let memory = sysinfo::get_current_pid().ok().and_then(usage).map(|(_, own)| own + others);
         Load { own_cores, other_cores, memory }
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::io::{BufRead, BufReader, Read};
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    /// The outer shell only waits, like the launcher of a Python on Windows.
+    #[test]
+    fn a_launchers_child_is_counted_and_killed() {
+        let work = "i=0; while [ $i -lt 200000 ]; do i=$((i + 1)); done; echo $$; read never";
+        let mut launcher = Command::new("sh");
+        launcher.args(["-c", "sh -c \"$0\"; exit", work]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut launcher = launcher.spawn().unwrap();
+        let (mut output, mut line) = (BufReader::new(launcher.stdout.take().unwrap()), String::new());
+        output.read_line(&mut line).unwrap();
+        let worked = Duration::from_millis(usage(Pid::from_u32(line.trim().parse().unwrap())).unwrap().0);
+        assert!(!worked.is_zero() && family_cpu_time(launcher.id()).unwrap() >= worked);
+
+        kill_family(launcher.id());
+        // The pipe closes only when both have ended.
+        assert_eq!(output.read(&mut [0]).unwrap(), 0);
+        assert!(!launcher.wait().unwrap().success());
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
+use driftless_platform::machine::{family_cpu_time, kill_family};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_runtime::engine::device::Device;
 use driftless_runtime::store::SessionFolder;
@@ -89,15 +90,14 @@ impl Trainer {
         };
     }
 
-    /// Ends the process if it hangs. It is called once in each `interval`, with what the node is waiting for.
+    /// Ends the process if it hangs. It may only be a launcher, or wait for a compiler, so its descendants count too. It is called once in each `interval`, with what the node is waiting for.
     pub(crate) fn watch(&mut self, awaited: Option<Awaited>, is_closing: bool, interval: Duration) {
         let Some(Ok(child)) = &mut self.child else { return };
-        let cpu_time = awaited.and(child.id()).and_then(driftless_platform::machine::cpu_time_of);
+        let cpu_time = awaited.and(child.id()).and_then(family_cpu_time);
         let reading = Reading { awaited, cpu_time, has_trained: self.has_trained, is_closing };
         if let Some(waited) = self.watchdog.observe(reading, interval) {
             self.hung = Some(waited);
-            // It may have ended by itself.
-            let _ = child.start_kill();
+            child.id().into_iter().for_each(kill_family);
         }
     }
 
@@ -127,6 +127,7 @@ impl Trainer {
         if self.has_trained {
             let _ = tokio::time::timeout(CLOSING, child.wait()).await;
         }
+        child.id().into_iter().for_each(kill_family);
         let _ = child.kill().await;
     }
 }

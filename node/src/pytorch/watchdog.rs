@@ -24,6 +24,7 @@ pub(crate) enum Awaited {
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
     pub awaited: Option<Awaited>,
+    /// That of all its living processes, so it may fall.
     pub cpu_time: Option<Duration>,
     pub has_trained: bool,
     pub is_closing: bool,
