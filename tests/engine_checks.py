@@ -32,9 +32,7 @@ def gpu() -> Findings:
     lines = ("debug_action = VK_DBG_LAYER_ACTION_LOG_MSG", "report_flags = error,info")
     settings.write_text("".join(f"khronos_validation.{line}\n" for line in lines))
     layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_LAYER_SETTINGS_PATH": str(settings)}
-    # Older layers reject debug information that names WGSL as the source language.
-    layer["WGPU_DEBUG"] = "0"
-    output = unit_tests("gpu:: --skip=end_at_the_loss --skip=every_fault", layer)
+    output = unit_tests("gpu:: --skip=end_at_the_loss --skip=every_fault --skip=every_variant", layer)
     yield from within("errors of Vulkan's validation layer", output.count("Validation Error"), 0, 0)
     if "Validation Layer Active" not in output:
         yield "the validation layer was not loaded"
@@ -44,7 +42,7 @@ def gpu_self_test() -> Findings:
     """Debian's software renderer has no cooperative matrices, and conda-forge's does."""
     yield from run("micromamba create --quiet --yes --prefix ./mesa --channel conda-forge mesa-lavapipe>=26.2")
     driver = next(Path("mesa/share/vulkan/icd.d").resolve().glob("lvp_icd*"))
-    unit_tests("gpu::matmul cooperative_matrices_end_at every_fault", {"VK_DRIVER_FILES": str(driver)})
+    unit_tests("gpu::matmul gpu::attention f16_tests cooperative_matrices_end_at every_fault", {"VK_DRIVER_FILES": str(driver)})
 
 
 def against_pytorch() -> Findings:

@@ -66,7 +66,7 @@ pub use ending::give_up;
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation};
-pub use gpu::{DetectedGpu, allow_cooperative_matrices, cooperative_matrices_are_allowed, detect_gpus};
+pub use gpu::{DetectedGpu, detect_gpus};
 pub use gpu::{GpuMemory, GpuStage, SharedBudget};
 pub use model::{
     Adapters, CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,

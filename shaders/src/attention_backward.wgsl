@@ -7,7 +7,7 @@
 /// (R, STRIDE4)
 @group(0) @binding(0) var<storage, read> qkv: array<stored_qkv>;
 /// (R, H x D4)
-@group(0) @binding(1) var<storage, read> output_gradients: array<vec4<f32>>;
+@group(0) @binding(1) var<storage, read> output_gradients: array<stored_qkv>;
 /// (sequences, H, T): the base-2 log-sum-exp saved by the forward pass.
 @group(0) @binding(2) var<storage, read> logarithms: array<f32>;
 
@@ -23,5 +23,10 @@ fn fetch(source: u32, row: u32, column: u32) -> mat4x4<f32> {
         return mat4x4<f32>(load_qkv(qkv[at.x]), load_qkv(qkv[at.y]), load_qkv(qkv[at.z]), load_qkv(qkv[at.w]));
     }
     let at = places(row) * HEADS * D4 + column;
-    return mat4x4<f32>(output_gradients[at.x], output_gradients[at.y], output_gradients[at.z], output_gradients[at.w]);
+    return mat4x4<f32>(
+        load_qkv(output_gradients[at.x]),
+        load_qkv(output_gradients[at.y]),
+        load_qkv(output_gradients[at.z]),
+        load_qkv(output_gradients[at.w]),
+    );
 }

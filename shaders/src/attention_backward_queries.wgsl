@@ -11,7 +11,7 @@ fn mean_part(row: u32, column: u32) -> f32 {
     let place = (sequence + min(row, LENGTH - 1u)) * HEADS * D4 + column;
     var sum = 0.0;
     for (var i = lane; i < D4; i += LANES) {
-        sum += dot(load_outputs(outputs[place + i]), output_gradients[place + i]);
+        sum += dot(load_outputs(outputs[place + i]), load_qkv(output_gradients[place + i]));
     }
     return sum;
 }

@@ -6,13 +6,13 @@
 //
 // Constants: D4 and STRIDE4, the vectors in a head and in a row of `qkv`; LENGTH, the sequence length; LANES and
 // GROUPS, powers of two of at least 8; DEEP, the vectors of a head that are multiplied at once (1, 2, 4 or 8, and a
-// divisor of D4); FIRSTS, a binding; STEP, the columns that are summed at once (a multiple of 4 that divides 4 x LANES, at most 32).
+// divisor of D4); BOUNDS, a binding; STEP, the columns that are summed at once (a multiple of 4 that divides 4 x LANES, at most 32).
 //
 // The including kernel defines `store(row, column, value)` and `fetch(source, row, column)`, which reads one vector
 // from each of four rows so that four loads are in flight at a time.
 
 /// (R): the first position that each row attends to, which is where its packed sequence begins.
-@group(0) @binding(FIRSTS) var<storage, read> firsts: array<u32>;
+@group(0) @binding(BOUNDS) var<storage, read> firsts: array<u32>;
 
 const THREADS = LANES * GROUPS;
 /// Tiles of rows in a sequence.

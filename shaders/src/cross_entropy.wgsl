@@ -2,10 +2,9 @@
 // logits by their gradient.
 //
 // A row holds VECTORS x 4 values. The first COLUMNS are logits, and the padding gets a gradient of 0. A row whose
-// target is out of range is ignored. The logits of a large vocabulary are stored in slices of SLICE vectors per row,
-// with all rows of one slice before the next.
+// target is out of range is ignored. Follows logits.wgsl.
 
-@group(0) @binding(0) var<storage, read_write> logits: array<vec4f>;
+@group(0) @binding(0) var<storage, read_write> logits: array<stored_logits>;
 @group(0) @binding(1) var<storage, read> targets: array<u32>;
 @group(0) @binding(2) var<storage, read_write> nats: array<f32>;
 @group(0) @binding(3) var<storage, read> numbers: Numbers;
@@ -19,16 +18,10 @@ fn combine(a: vec2f, b: vec2f) -> vec2f {
     return vec2f(larger.x, larger.y + other.y * exp(other.x - larger.x));
 }
 
-fn place_of(row: u32, vector: u32) -> u32 {
-    let slice = vector / SLICE;
-    let width = min(SLICE, VECTORS - slice * SLICE);
-    return slice * SLICE * ROWS + row * width + vector % SLICE;
-}
-
 // The logits of a vector, with the padding masked out.
-fn masked(value: vec4f, vector: u32) -> vec4f {
+fn masked(stored: stored_logits, vector: u32) -> vec4f {
     let column = vec4u(4u * vector) + vec4u(0u, 1u, 2u, 3u);
-    return select(vec4f(LOWEST), value, column < vec4u(COLUMNS));
+    return select(vec4f(LOWEST), load_logits(stored), column < vec4u(COLUMNS));
 }
 
 fn work(group: vec3u, groups: vec3u, index: u32) {
@@ -49,7 +42,7 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
     let counts = expected < COLUMNS;
     // The lane that owns the target's vector reads it before it is overwritten.
     if counts && lane == (expected / 4u) % LANES {
-        nats[row] = log(found.y) - (logits[place_of(row, expected / 4u)][expected % 4u] - found.x);
+        nats[row] = log(found.y) - (load_logits(logits[place_of(row, expected / 4u)])[expected % 4u] - found.x);
     }
     if !counts && lane == 0u {
         nats[row] = 0.0;
@@ -57,11 +50,11 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
     if GRADIENT == 0u {
         return;
     }
-    let scale = select(0.0, numbers.share, counts);
+    let scale = select(0.0, numbers.share * numbers.scale, counts);
     for (var v = lane; v < VECTORS; v += LANES) {
         let at = place_of(row, v);
         let probabilities = exp(masked(logits[at], v) - found.x) / found.y;
         let column = vec4u(4u * v) + vec4u(0u, 1u, 2u, 3u);
-        logits[at] = scale * (probabilities - select(vec4f(), vec4f(1.0), column == vec4u(expected)));
+        logits[at] = store_logits(scale * (probabilities - select(vec4f(), vec4f(1.0), column == vec4u(expected))));
     }
 }

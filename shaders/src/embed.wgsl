@@ -1,9 +1,8 @@
 // Looks up the token embeddings of ROWS rows, and adds the position embeddings if the model has them.
 //
-// `table` holds TOKENS embeddings from token FIRST on. Rows with other tokens are not written.
+// The table of weights.wgsl holds TOKENS embeddings from token FIRST on. Rows with other tokens are not written.
 
 @group(0) @binding(0) var<storage, read> tokens: array<u32>;
-@group(0) @binding(1) var<storage, read> table: array<vec4f>;
 @group(0) @binding(2) var<storage, read_write> residual: array<vec4f>;
 
 @compute @workgroup_size(256)
@@ -21,6 +20,6 @@ fn main(
     // This wraps around to a huge value for a token before FIRST.
     let token = tokens[row] - FIRST;
     if token < TOKENS {
-        residual[place] = table[token * VECTORS + v] + position(row, v);
+        residual[place] = decoded(coded_at(4u * (token * VECTORS + v)), false) + position(row, v);
     }
 }

@@ -1,7 +1,7 @@
-// Epilogue: adds the product times SCALE to the destination.
+// Epilogue: adds the product to the destination.
 
-@group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
+@group(0) @binding(2) var<storage, read_write> into: array<stored_into>;
 
 fn finish(place: u32, column: u32, value: vec4f) {
-    into[place] += SCALE * value;
+    into[place] = store_into(load_into(into[place]) + value);
 }

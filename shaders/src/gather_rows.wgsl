@@ -2,7 +2,7 @@
 
 @group(0) @binding(0) var<storage, read> indices: array<u32>;
 @group(0) @binding(1) var<storage, read> source: array<stored_source>;
-@group(0) @binding(2) var<storage, read_write> gathered: array<vec4f>;
+@group(0) @binding(2) var<storage, read_write> gathered: array<stored_source>;
 
 @compute @workgroup_size(256)
 fn main(
@@ -15,9 +15,9 @@ fn main(
         return;
     }
     let row = indices[place / VECTORS];
-    var value = vec4f();
+    var value = stored_source();
     if row < ROWS {
-        value = load_source(source[row * VECTORS + place % VECTORS]);
+        value = source[row * VECTORS + place % VECTORS];
     }
     gathered[place] = value;
 }

@@ -4,7 +4,7 @@
 @group(0) @binding(0) var<storage, read> unrotated: array<vec4f>;
 @group(0) @binding(1) var<storage, read> gains: array<vec4f>;
 @group(0) @binding(2) var<storage, read> inverses: array<f32>;
-@group(0) @binding(3) var<storage, read_write> gradients: array<vec4f>;
+@group(0) @binding(3) var<storage, read_write> gradients: array<stored_gradients>;
 
 @compute @workgroup_size(64)
 fn main(
@@ -23,10 +23,11 @@ fn main(
     let inverse = inverses[place];
     var projected = 0.0;
     for (var i = 0u; i < D4; i++) {
-        projected += dot(gradients[first + i] * gains[gain + i], unrotated[first + i]);
+        projected += dot(load_gradients(gradients[first + i]) * gains[gain + i], unrotated[first + i]);
     }
     let back = projected * inverse * inverse / f32(4u * D4);
     for (var i = 0u; i < D4; i++) {
-        gradients[first + i] = inverse * (gradients[first + i] * gains[gain + i] - back * unrotated[first + i]);
+        let weighted = load_gradients(gradients[first + i]) * gains[gain + i];
+        gradients[first + i] = store_gradients(inverse * (weighted - back * unrotated[first + i]));
     }
 }

@@ -3,7 +3,7 @@
 
 @group(0) @binding(0) var<storage, read> unrotated: array<vec4f>;
 @group(0) @binding(1) var<storage, read> inverses: array<f32>;
-@group(0) @binding(2) var<storage, read> gradients: array<vec4f>;
+@group(0) @binding(2) var<storage, read> gradients: array<stored_gradients>;
 // (2, D4)
 @group(0) @binding(3) var<storage, read_write> gains: array<vec4f>;
 
@@ -18,7 +18,7 @@ fn main(@builtin(workgroup_id) group: vec3u, @builtin(local_invocation_index) in
     for (var i = index; i < ROWS * count; i += 256u) {
         let place = i / count * (HEADS + 2u * KEY_HEADS) + begin + i % count;
         let vector = place * D4 + group.x % D4;
-        sum += gradients[vector] * unrotated[vector] * inverses[place];
+        sum += load_gradients(gradients[vector]) * unrotated[vector] * inverses[place];
     }
     sums[index] = sum;
     workgroupBarrier();

@@ -11,8 +11,10 @@
 //!   *epilogues*. Softmax, loss and gradient are one kernel, and so are clipping and AdamW.
 //! - Sums have a fixed order, with or without subgroup operations, and there are no float atomics.
 //! - Bounds checks are on in debug builds and tests, and off in release builds.
-//! - A product has several kernels, of which a tuner picks the fastest: three tile sizes in f32 and one on matrix units. Each
+//! - An array is in f32 or f16, and a frozen matrix may also have bfloat16, 8 or 4 bits. A kernel is told each type with its shapes.
+//! - Products and attention have variants in f32 and on matrix units, of which a tuner picks the fastest that is right. A product
 //!   can split its depth across workgroups, if there are too few tiles to fill the GPU.
+//! - A loop that is marked `// unrolled` is copied for each of its turns before it is compiled.
 //!
 //! # Example
 //!
@@ -32,10 +34,17 @@ macro_rules! kernels {
 kernels! {
     ACCUMULATE: "accumulate.wgsl",
     ADAMW: "adamw.wgsl",
+    ADAPTERS: "adapters.wgsl",
+    ADAPTERS_SPREAD: "adapters_spread.wgsl",
     ADD_PARTIALS: "add_partials.wgsl",
     ATTENTION_BACKWARD: "attention_backward.wgsl",
     ATTENTION_BACKWARD_KEYS: "attention_backward_keys.wgsl",
     ATTENTION_BACKWARD_QUERIES: "attention_backward_queries.wgsl",
+    ATTENTION_COOPERATIVE: "attention_cooperative.wgsl",
+    ATTENTION_COOPERATIVE_BACKWARD: "attention_cooperative_backward.wgsl",
+    ATTENTION_COOPERATIVE_FORWARD: "attention_cooperative_forward.wgsl",
+    ATTENTION_COOPERATIVE_KEYS: "attention_cooperative_keys.wgsl",
+    ATTENTION_COOPERATIVE_QUERIES: "attention_cooperative_queries.wgsl",
     ATTENTION_FORWARD: "attention_forward.wgsl",
     ATTENTION_GRADIENTS: "attention_gradients.wgsl",
     ATTENTION_GRADIENTS_ROTARY: "attention_gradients_rotary.wgsl",
@@ -43,6 +52,9 @@ kernels! {
     CLEAR: "clear.wgsl",
     COLUMN_SUMS: "column_sums.wgsl",
     COOPERATIVE: "cooperative.wgsl",
+    COOPERATIVE_PROBE: "cooperative_probe.wgsl",
+    COOPERATIVE_SCALARS: "cooperative_scalars.wgsl",
+    COOPERATIVE_VECTORS: "cooperative_vectors.wgsl",
     COUNT: "count.wgsl",
     CROSS_ENTROPY: "cross_entropy.wgsl",
     DIFFERENCE: "difference.wgsl",
@@ -53,6 +65,7 @@ kernels! {
     ENCODE_UNIFORM: "encode_uniform.wgsl",
     EPILOGUE_ADD: "epilogue_add.wgsl",
     EPILOGUE_BIAS: "epilogue_bias.wgsl",
+    EPILOGUE_DIAGONAL: "epilogue_diagonal.wgsl",
     EPILOGUE_GELU: "epilogue_gelu.wgsl",
     EPILOGUE_GELU_BACKWARD: "epilogue_gelu_backward.wgsl",
     EPILOGUE_NEWTON_SCHULZ: "epilogue_newton_schulz.wgsl",
@@ -64,6 +77,8 @@ kernels! {
     EPILOGUE_SUM: "epilogue_sum.wgsl",
     EPILOGUE_SWIGLU: "epilogue_swiglu.wgsl",
     EPILOGUE_SWIGLU_BACKWARD: "epilogue_swiglu_backward.wgsl",
+    FILL: "fill.wgsl",
+    FINGERPRINT: "fingerprint.wgsl",
     GATHER_ROWS: "gather_rows.wgsl",
     GELU: "gelu.wgsl",
     HEADS: "heads.wgsl",
@@ -73,13 +88,16 @@ kernels! {
     LANES_SUBGROUPS: "lanes_subgroups.wgsl",
     LANES_SUMS: "lanes_sums.wgsl",
     LARGEST: "largest.wgsl",
+    LOGITS: "logits.wgsl",
     MATMUL: "matmul.wgsl",
     MATMUL_COOPERATIVE: "matmul_cooperative.wgsl",
     MERGE: "merge.wgsl",
     MIRROR: "mirror.wgsl",
+    MUON: "muon.wgsl",
     MUON_BEGIN: "muon_begin.wgsl",
     MUON_END: "muon_end.wgsl",
     MUON_SCALE: "muon_scale.wgsl",
+    NARROW: "narrow.wgsl",
     NO_POSITIONS: "no_positions.wgsl",
     NO_SUMS: "no_sums.wgsl",
     NORM: "norm.wgsl",
@@ -92,13 +110,15 @@ kernels! {
     POSITIONS: "positions.wgsl",
     POSITIONS_BACKWARD: "positions_backward.wgsl",
     PRODUCT: "product.wgsl",
+    SCRAMBLE: "scramble.wgsl",
     SGD: "sgd.wgsl",
     SQUARES: "squares.wgsl",
     SWIGLU: "swiglu.wgsl",
     TOKEN_ROWS: "token_rows.wgsl",
+    TOKEN_ROWS_EMBED: "token_rows_embed.wgsl",
     TOKEN_ROWS_EMBEDDING: "token_rows_embedding.wgsl",
-    TOKEN_ROWS_HEAD: "token_rows_head.wgsl",
-    TOKEN_ROWS_MERGE: "token_rows_merge.wgsl",
-    UNPACK: "unpack.wgsl",
+    TOKEN_ROWS_GATHER: "token_rows_gather.wgsl",
+    TOKEN_ROWS_SCATTER: "token_rows_scatter.wgsl",
+    WEIGHTS: "weights.wgsl",
     WHOLE_GRID: "whole_grid.wgsl",
 }

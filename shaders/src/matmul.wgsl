@@ -1,4 +1,4 @@
-// One tile of a matrix product (product.wgsl) in f32. Over 95% of a training step's arithmetic is here.
+// One tile of a matrix product (product.wgsl) in f32, for GPUs without matrix units.
 //
 // 256 invocations compute a tile of SIDE x SIDE. With 128 each has four 4 x 4 blocks, with 64 it has one, and with 32
 // four invocations split the depth of one block. Tiles of 64 and 128 accumulate in the order of K, so they give the
@@ -7,11 +7,15 @@
 // Each invocation prefetches one vector of each operand for the next DEPTH of K while the current part is multiplied.
 // These reads have no branch around them, because Mesa's compiler would then wait for each one.
 
+@group(0) @binding(0) var<storage, read> a: array<stored_a>;
+
 const THREADS: u32 = 256u;
+const SIDE: u32 = ROWS;
+// The vectors along a tile's side.
+const QUADS: u32 = SIDE / 4u;
 // The invocations along a tile's side.
 const ACROSS: u32 = min(QUADS, 16u);
 const SHARED_BY: u32 = THREADS / (ACROSS * ACROSS);
-const DEPTH: u32 = 4u * THREADS / SIDE;
 const DEEP: u32 = DEPTH / 4u;
 
 // Two parts of a, then two of b. Double buffering needs only one barrier per part, and the 16 KiB fit every device. A
@@ -25,17 +29,17 @@ fn spread(quad: u32, vector: u32, deep: u32) -> u32 {
 }
 
 // A block of b: four vectors in the order of the depth. Transposing it is free, because that only renames registers.
-fn block(first: u32) -> mat4x4f {
+fn block(first: u32, deep: u32) -> mat4x4f {
     let stored = mat4x4f(parts[first], parts[first + QUADS], parts[first + 2u * QUADS], parts[first + 3u * QUADS]);
-    if B_DEEP == 1u {
+    if deep == 1u {
         return transpose(stored);
     }
     return stored;
 }
 
-fn step_of_block(first: u32, k: u32) -> vec4f {
-    if B_DEEP == 1u {
-        return block(first)[k];
+fn step_of_block(first: u32, k: u32, deep: u32) -> vec4f {
+    if deep == 1u {
+        return block(first, deep)[k];
     }
     return parts[first + k * QUADS];
 }
@@ -87,10 +91,10 @@ fn add_row_of_blocks(sums: ptr<function, Sums>, row: u32, of_a: u32, b0: mat4x4f
 // For an a whose stored vectors are steps of the depth.
 fn add_step_of_blocks(sums: ptr<function, Sums>, k: u32, of_a: u32, of_b: u32) {
     let a0 = parts[of_a + k * QUADS];
-    let b0 = step_of_block(of_b, k);
+    let b0 = step_of_block(of_b, k, B_DEEP);
     (*sums).c00 = add_outer((*sums).c00, a0, b0);
     if QUADS > ACROSS {
-        let b1 = step_of_block(of_b + ACROSS, k);
+        let b1 = step_of_block(of_b + ACROSS, k, B_DEEP);
         (*sums).c01 = add_outer((*sums).c01, a0, b1);
         let a1 = parts[of_a + ACROSS + k * QUADS];
         (*sums).c10 = add_outer((*sums).c10, a1, b0);
@@ -99,15 +103,15 @@ fn add_step_of_blocks(sums: ptr<function, Sums>, k: u32, of_a: u32, of_b: u32) {
 }
 
 // a is read one vector at a time, since whole blocks of both operands do not fit into 128 registers beside the sums.
-fn add_part(before: Sums, part: u32, at: Place) -> Sums {
+fn add_part(before: Sums, part: u32, at: Place, b_deep: u32) -> Sums {
     var sums = before;
     for (var i = 0u; i < DEEP / SHARED_BY; i++) {
         let quad = at.share * (DEEP / SHARED_BY) + i;
         let of_a = part + quad * SIDE + spread(quad, at.down, A_DEEP);
-        let of_b = OF_B + part + quad * SIDE + spread(quad, at.right, B_DEEP);
+        let of_b = OF_B + part + quad * SIDE + spread(quad, at.right, b_deep);
         if A_DEEP == 1u {
-            let b0 = block(of_b);
-            let b1 = block(of_b + ACROSS % QUADS);
+            let b0 = block(of_b, b_deep);
+            let b1 = block(of_b + ACROSS % QUADS, b_deep);
             add_row_of_blocks(&sums, 0u, of_a, b0, b1);
             add_row_of_blocks(&sums, 1u, of_a, b0, b1);
             add_row_of_blocks(&sums, 2u, of_a, b0, b1);
@@ -124,7 +128,7 @@ fn add_part(before: Sums, part: u32, at: Place) -> Sums {
 
 fn add_columns(before: vec4f, part: u32, group: vec3u, index: u32) -> vec4f {
     var total = before;
-    if SUMS != 0u && tile_of_sums(group).y == 0u && index < QUADS {
+    if has_sums(group) && index < QUADS {
         let first = select(OF_B, 0u, SUMS == 2u) + part + index;
         for (var k = 0u; k < DEPTH; k++) {
             total += parts[first + k * QUADS];
@@ -133,21 +137,51 @@ fn add_columns(before: vec4f, part: u32, group: vec3u, index: u32) -> vec4f {
     return total;
 }
 
-// The first vector that an invocation loads from an operand, the stride to the next, and its index in a part.
+// The position of the vector that an invocation loads from an operand, and its index in a part.
 struct Source {
-    vector: u32,
-    step: u32,
+    at: vec2u,
     place: u32,
 }
 
-fn source(index: u32, first: u32, vectors: u32, deep: u32, paired: u32) -> Source {
+fn source(index: u32, deep: u32) -> Source {
     if deep == 1u {
         let quad = index % DEEP;
         let row = index / DEEP;
-        let origin = stored(first + 4u * (row % QUADS) + row / QUADS, paired);
-        return Source(origin * vectors + quad, DEEP, quad * SIDE + spread(quad, row, deep));
+        return Source(vec2u(4u * (row % QUADS) + row / QUADS, 4u * quad), quad * SIDE + spread(quad, row, deep));
     }
-    return Source(index / QUADS * vectors + first / 4u + index % QUADS, DEPTH * vectors, index);
+    return Source(vec2u(index % QUADS * 4u, index / QUADS), index);
+}
+
+struct Fetched {
+    a: stored_a,
+    b: Coded,
+}
+
+fn fetch(group: vec3u, index: u32, depth: u32) -> Fetched {
+    let of_a = a_index(group, source(index, A_DEEP).at + vec2u(0u, depth));
+    return Fetched(a[of_a / 4u], coded_at(b_index(group, source(index, B_DEEP).at + vec2u(0u, depth))));
+}
+
+fn stage(fetched: Fetched, index: u32, depth: u32, part: u32) {
+    let of_a = source(index, A_DEEP);
+    let of_b = source(index, B_DEEP);
+    parts[part + of_a.place] = select(vec4f(), load_a(fetched.a), is_within_depth(of_a.at + vec2u(0u, depth)));
+    parts[OF_B + part + of_b.place] = select(vec4f(), decoded(fetched.b, false), is_within_depth(of_b.at + vec2u(0u, depth)));
+    workgroupBarrier();
+}
+
+fn thin_product(group: vec3u, index: u32, at: Place) -> Sums {
+    let of_a = source(index, 1u);
+    let of_b = source(index, THIN_DEEP);
+    var sums = Sums();
+    for (var depth = 0u; depth < THIN; depth += DEPTH) {
+        parts[of_a.place] = thin_a_at(group, of_a.at + vec2u(0u, depth));
+        parts[OF_B + of_b.place] = thin_b_at(group, of_b.at + vec2u(0u, depth));
+        workgroupBarrier();
+        sums = add_part(sums, 0u, at, THIN_DEEP);
+        workgroupBarrier();
+    }
+    return sums;
 }
 
 fn finish_block(batch: u32, row: u32, vector: u32, block: mat4x4f) {
@@ -195,37 +229,22 @@ fn main(@builtin(workgroup_id) dispatched: vec3u, @builtin(local_invocation_inde
         return;
     }
     let at = place_of(index);
-    let of_a = source(index, group.y * SIDE, A_VECTORS, A_DEEP, 0u);
-    let of_b = source(index, group.x * SIDE, B_VECTORS, B_DEEP, PAIRED);
-    var a_next = A_FIRST + group.z * A_STEP + of_a.vector;
-    var b_next = group.z * B_STEP + of_b.vector;
+    let span = depths(group);
     var part = 0u;
     var sums = Sums();
     var total = vec4f();
-    parts[of_a.place] = a_at(a_next);
-    parts[OF_B + of_b.place] = b_at(b_next);
-    workgroupBarrier();
-    for (var depth = DEPTH; depth < K; depth += DEPTH) {
-        a_next += of_a.step;
-        b_next += of_b.step;
-        let from_a = a_at(a_next);
-        let from_b = b_at(b_next);
-        sums = add_part(sums, part, at);
+    if has_thin_product(group) {
+        sums = thin_product(group, index, at);
+    }
+    stage(fetch(group, index, span.x), index, span.x, part);
+    for (var depth = span.x + DEPTH; depth < span.y; depth += DEPTH) {
+        let fetched = fetch(group, index, depth);
+        sums = add_part(sums, part, at, B_DEEP);
         total = add_columns(total, part, group, index);
         part ^= THREADS;
-        parts[part + of_a.place] = from_a;
-        parts[OF_B + part + of_b.place] = from_b;
-        workgroupBarrier();
+        stage(fetched, index, depth, part);
     }
-    if K % DEPTH != 0u {
-        // Values past K count as zero.
-        if index >= K % DEPTH * QUADS {
-            parts[part + index] = vec4f();
-            parts[OF_B + part + index] = vec4f();
-        }
-        workgroupBarrier();
-    }
-    sums = add_part(sums, part, at);
+    sums = add_part(sums, part, at, B_DEEP);
     total = add_columns(total, part, group, index);
     finish_tile(group, at, sums, index);
     finish_columns(group, total, index);

@@ -7,10 +7,12 @@
 @group(0) @binding(0) var<storage, read> x: array<vec4f>;
 @group(0) @binding(1) var<storage, read> moments: array<vec2f>;
 @group(0) @binding(2) var<storage, read> gain_bias: array<vec4f>;
-@group(0) @binding(3) var<storage, read> out_gradient: array<vec4f>;
+@group(0) @binding(3) var<storage, read> out_gradient: array<stored_out>;
 @group(0) @binding(4) var<storage, read_write> running: array<vec4f>;
 // (groups, PARTS, VECTORS): gain, then the layer norm's bias.
 @group(0) @binding(5) var<storage, read_write> shares: array<vec4f>;
+// A copy of `running` in the number type that products read.
+@group(0) @binding(6) var<storage, read_write> operand: array<stored_out>;
 
 const PARTS: u32 = 1u + CENTRED;
 // Vectors of a row that one invocation handles.
@@ -38,7 +40,7 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
         for (var i = 0u; i < OWN; i++) {
             let v = lane + i * LANES;
             if inside && v < VECTORS {
-                let gradient = out_gradient[first + v];
+                let gradient = load_out(out_gradient[first + v]);
                 let normal = (x[first + v] - mean) * inverse;
                 let weighted = gradient * gain_bias[v];
                 sums += vec2f(dot(weighted, vec4f(f32(CENTRED))), dot(weighted, normal));
@@ -51,12 +53,12 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
             let v = lane + i * LANES;
             if inside && v < VECTORS {
                 let normal = (x[first + v] - mean) * inverse;
-                let change = inverse * (out_gradient[first + v] * gain_bias[v] - sums.x - normal * sums.y);
-                if FIRST == 1u {
-                    running[first + v] = change;
-                } else {
-                    running[first + v] += change;
+                var change = inverse * (load_out(out_gradient[first + v]) * gain_bias[v] - sums.x - normal * sums.y);
+                if FIRST == 0u {
+                    change += running[first + v];
                 }
+                running[first + v] = change;
+                operand[first + v] = store_out(change);
             }
         }
     }

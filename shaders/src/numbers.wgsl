@@ -2,6 +2,8 @@
 struct Numbers {
     // The weight of one row in the loss and the gradient.
     share: f32,
+    // The loss scale, by which all gradients are too large.
+    scale: f32,
     // The index at which the pass's loss and norm are stored.
     place: f32,
     // The gradient clipping norm.

@@ -1,6 +1,7 @@
-// The entry point of the kernels for the COUNT token rows that are trained beside LoRA adapters. A row has VECTORS
-// vectors, and each invocation handles one. The including kernel defines `work(place, token, v)`.
+// The entry point of the kernels for the COUNT token rows that are trained beside LoRA adapters. The including kernel defines
+// `work(row, column)`, which is called for ROWS x ACROSS places.
 
+// In ascending order.
 @group(0) @binding(0) var<storage, read> trained_tokens: array<u32>;
 
 @compute @workgroup_size(64)
@@ -10,7 +11,7 @@ fn main(
     @builtin(local_invocation_index) index: u32,
 ) {
     let place = (group.x + group.y * groups.x) * 64u + index;
-    if place < COUNT * VECTORS {
-        work(place, trained_tokens[place / VECTORS], place % VECTORS);
+    if place < ROWS * ACROSS {
+        work(place / ACROSS, place % ACROSS);
     }
 }

@@ -22,8 +22,7 @@ fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
 /// Runs a demo whose second and fourth peers train on a GPU.
 fn mixed(model: &str, session: &str, most_loss: f64) {
     // Fill the driver's shader cache. Otherwise the CPU peers can finish while the others still compile.
-    let measured = run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
-    assert!(measured.contains("cooperative matrices: turned off"), "{measured}");
+    run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
     let argv = ["demo", "--device", "gpu", "--model", model, "--dir", text(&dir), "--data", text(&data)];
@@ -64,7 +63,8 @@ fn a_report_has_the_device_and_its_kernels_or_the_reason_for_a_failure() {
     bench("--model gpt:1-1-8-8").done();
     let report = read();
     assert!(report["gpu"]["driver"].is_string() && report["self_test"] == "passed", "{report}");
-    assert_ne!(report["driftless"]["cooperative_matrices"].as_str().unwrap(), "turned off");
+    let uses_units = report["driftless"]["cooperative_matrices"].as_str().unwrap().contains("used for");
+    assert_eq!(report["f16"], uses_units, "{report}");
     let kernels = report["driftless"]["kernels"].as_array().unwrap();
     assert!(
         kernels

@@ -2,6 +2,7 @@
 
 use super::EngineError;
 use super::flags::{TOKEN, is_learned};
+use crate::data::Gathered;
 use crate::model::Shape;
 use std::ops::Range;
 
@@ -19,6 +20,17 @@ pub enum Batch<'a> {
         /// (N): classes, or the bits of f32 values.
         labels: &'a [u32],
     },
+}
+
+impl From<Batch<'_>> for Gathered {
+    fn from(batch: Batch<'_>) -> Gathered {
+        match batch {
+            Batch::Tokens(tokens) => Gathered::Tokens(tokens.to_vec()),
+            Batch::Rows { features, labels } => {
+                Gathered::Rows { features: features.to_vec(), labels: labels.to_vec() }
+            }
+        }
+    }
 }
 
 impl<'a> Batch<'a> {

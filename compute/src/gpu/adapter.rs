@@ -1,6 +1,7 @@
 //! Lists the GPUs (wgpu's adapters) and chooses one.
 
 use super::GpuError;
+use super::cooperative::Cooperative;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
@@ -43,6 +44,8 @@ pub struct DetectedGpu {
     /// The bytes of its own memory, if its driver states them.
     #[serde(default)]
     pub memory: Option<u64>,
+    /// Whether it has matrix units that the engine can use.
+    pub has_matrix_units: bool,
 }
 
 /// Which GPU to use.
@@ -102,14 +105,18 @@ pub(super) fn choose(choice: &AdapterChoice, has_budget: bool) -> Result<(wgpu::
 fn enumerate(has_budget: bool) -> Vec<wgpu::Adapter> {
     // OpenGL is excluded because its compute support is poor.
     let backends = wgpu::Backends::VULKAN | wgpu::Backends::METAL | wgpu::Backends::DX12;
-    // WSL's Vulkan driver is not certified as conformant. Like any other, it has to pass the self-test.
     let mut flags = wgpu::InstanceFlags::default();
     // Nothing is dispatched indirectly, and every device would compile two kernels to check that.
     flags.remove(wgpu::InstanceFlags::VALIDATION_INDIRECT_CALL);
-    flags.set(wgpu::InstanceFlags::ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER, Path::new("/dev/dxg").exists());
+    // Older validation layers reject debug information that names WGSL as the source language.
+    flags.remove(wgpu::InstanceFlags::DEBUG);
+    // WSL's Vulkan driver is not certified as conformant. Like any other, it has to pass the self-test.
+    let allows_any = std::env::var_os("WGPU_ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER")
+        .map_or_else(|| Path::new("/dev/dxg").exists(), |value| value != "0");
+    flags.set(wgpu::InstanceFlags::ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER, allows_any);
     let descriptor = wgpu::InstanceDescriptor {
         backends,
-        flags: flags.with_env(),
+        flags,
         memory_budget_thresholds: wgpu::MemoryBudgetThresholds {
             for_resource_creation: has_budget.then_some(BUDGET_PERCENT),
             for_device_loss: None,
@@ -141,6 +148,7 @@ fn describe((number, adapter): (usize, &wgpu::Adapter)) -> DetectedGpu {
         driver: format!("{} {}", info.driver, info.driver_info),
         is_shared,
         memory: own_memory(adapter).filter(|_| !is_shared),
+        has_matrix_units: Cooperative::of(adapter).is_some(),
     }
 }
 

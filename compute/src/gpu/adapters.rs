@@ -1,29 +1,56 @@
-//! LoRA on the GPU. The frozen model is held once, in the format of its file. Before each product, one matrix is widened
-//! and its adapters are merged in, so the passes are those of an ordinary model. The adapters' gradients come from thin
-//! products, so a frozen matrix's own gradient is never computed.
+//! LoRA on the GPU. The frozen model is held once, in the format of its file, and a product decodes each tile that it loads.
+//! The adapters of a matrix are treated as one, whose thin product is added to the frozen one's. So a frozen matrix is never
+//! widened, and its own gradient is never computed.
+
+use driftless_shaders as shaders;
 
 use super::arrangement::{Arrangement, Place};
-use super::epilogue::Epilogue;
-use super::matmul::Product;
-use super::packed::{Packed, Weights};
-use super::places::{Dense, Form, Places, Positions};
+use super::kernel::in_a_row;
+use super::places::{Places, Positions};
 use super::token_rows::{TokenPlaces, TokenRows};
-use super::{Array, Dispatch, Gpu, View};
-use crate::huggingface::{MappedModel, Packing};
+use super::{Array, Dispatch, Gpu, Kernel, View};
+use crate::huggingface::{LEVELS, MappedModel, Packing};
 use crate::model::{Adapter, Adapters, LanguageShape};
 use std::collections::BTreeMap;
 
-/// The location of a LoRA adapter that covers some outputs of a product.
-#[derive(Clone, Debug)]
+/// The location of the n LoRA adapters of a matrix, each of which has some of its outputs.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct AdapterPlace {
-    /// (r, inputs)
-    a: Place,
-    /// (outputs, r)
-    b: Place,
-    inputs: usize,
-    outputs: usize,
-    /// The first of these outputs among the product's.
-    first: usize,
+    /// (n r, inputs)
+    pub a: Place,
+    /// (outputs, r): the diagonal blocks of a matrix (outputs, n r).
+    pub b: Place,
+    pub blocks: Diagonal,
+}
+
+/// The blocks of `adapters.wgsl`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Diagonal {
+    pub count: usize,
+    rank: usize,
+    /// The first rows of the second and the third, or the number of rows if there is none.
+    firsts: [usize; 2],
+}
+
+impl Diagonal {
+    /// The columns of all blocks: n r.
+    pub(super) fn width(self) -> usize {
+        self.count * self.rank
+    }
+
+    pub(super) fn constants(self, kernel: Kernel) -> Kernel {
+        kernel.with("RANK", self.rank / 4).with("SECOND", self.firsts[0]).with("THIRD", self.firsts[1])
+    }
+
+    /// Writes the whole matrix, from its blocks in f32.
+    pub(super) fn spread(self, gpu: &Gpu, blocks: View<'_>, into: View<'_>) -> Dispatch {
+        let kernel = self
+            .constants(Kernel::new("spread adapters", &[shaders::ADAPTERS, shaders::ADAPTERS_SPREAD]))
+            .with("ROWS", blocks.len / self.rank)
+            .with("VECTORS", self.width() / 4)
+            .with_stored("into", into);
+        gpu.dispatch(&kernel, &[blocks, into], in_a_row((into.len / 4).div_ceil(256)))
+    }
 }
 
 /// The layout of a frozen base model, and the settings of what is trained on it.
@@ -34,28 +61,35 @@ pub(super) struct BasePlaces {
     pub token_rows: Option<TokenPlaces>,
 }
 
+/// Where a frozen model's weights come from.
+#[derive(Clone, Copy)]
+pub(super) enum Weights<'a> {
+    Floats(&'a [f32]),
+    Mapped(&'a MappedModel),
+}
+
 /// The frozen base model.
 pub(super) struct Base {
     arrangement: Arrangement,
     /// Its vectors and its position table, at their places.
     pub vectors: Array,
     /// Its matrices and the slices of its token tables, by their places.
-    matrices: BTreeMap<usize, Packed>,
-    /// One of those in f32.
-    widened: Array,
+    matrices: BTreeMap<usize, Array>,
     pub token_rows: Option<TokenRows>,
-    pub rank: usize,
-    scale: f32,
+    /// The factor of the adapters' product.
+    pub scale: f32,
 }
 
 /// Assigns the adapters their locations.
-pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mut Arrangement) {
-    let mut place = |adapter: &Adapter| AdapterPlace {
-        a: arrangement.place(&adapter.a, adapter.a.len()),
-        b: arrangement.place(&adapter.b, adapter.b.len()),
-        inputs: adapter.inputs,
-        outputs: adapter.outputs.len(),
-        first: adapter.outputs.start,
+pub(super) fn place(shape: &LanguageShape, rank: usize, places: &mut Places, arrangement: &mut Arrangement) {
+    let mut place = |adapters: &[Adapter], outputs| AdapterPlace {
+        a: arrangement.place_together(adapters.iter().map(|adapter| &adapter.a)),
+        b: arrangement.place_together(adapters.iter().map(|adapter| &adapter.b)),
+        blocks: Diagonal {
+            count: adapters.len(),
+            rank,
+            firsts: [1, 2].map(|index| adapters.get(index).map_or(outputs, |adapter| adapter.outputs.start)),
+        },
     };
     for (block, adapters) in places.blocks.iter_mut().zip(shape.adapter_blocks()) {
         let of_block = [
@@ -65,7 +99,7 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
             (&mut block.contract, &adapters.contract),
         ];
         for (dense, adapters) in of_block {
-            dense.adapters = adapters.iter().map(&mut place).collect();
+            dense.adapters = Some(place(adapters, dense.outputs));
         }
     }
 }
@@ -73,30 +107,41 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
 impl Base {
     /// Allocates the buffers for a base model, in the formats of `model` or in f32.
     pub(super) fn new(gpu: &Gpu, places: &Places, base: &BasePlaces, model: Option<&MappedModel>) -> Base {
-        let (arrangement, adapters) = (base.arrangement.clone(), base.adapters);
-        let mut all: Vec<Place> =
-            places.blocks.iter().flat_map(|block| block.products()).map(|dense| dense.weights).collect();
-        all.extend(places.table_slices(gpu));
+        let arrangement = base.arrangement.clone();
+        let all = places.blocks.iter().flat_map(|block| block.products()).map(|dense| dense.weights);
         let positions = match places.positions {
             Positions::Learned(table) => Some(table.offset..table.offset + table.len),
             Positions::Rotary(_) => None,
         };
         let vectors = positions.into_iter().chain(std::iter::once(arrangement.decayed..arrangement.len));
-        let packed = |place: &Place| (place.offset, Packed::new(gpu, arrangement.range_of(*place), model));
+        let matrix = |place: Place| {
+            let packing = model.map_or(Packing::F32, |model| model.packing(arrangement.range_of(place)));
+            (place.offset, gpu.array_of("a frozen matrix", std::iter::once(0..place.len), packing))
+        };
         Base {
             vectors: gpu.spread("frozen vectors", vectors),
-            matrices: all.iter().map(packed).collect(),
-            widened: gpu.array("a widened matrix", all.iter().map(|place| place.len).max().unwrap_or(0)),
+            matrices: all.chain(places.table_slices(gpu)).map(matrix).collect(),
             token_rows: base.token_rows.as_ref().map(|places| TokenRows::new(gpu, places)),
-            rank: adapters.rank,
-            scale: adapters.scale(),
+            scale: base.adapters.scale(),
             arrangement,
         }
     }
 
     /// Copies the weights to the GPU.
+    ///
+    /// # Panics
+    /// If they have another format than the buffers, unless those are in f32.
     pub(super) fn upload(&self, gpu: &Gpu, weights: Weights<'_>) {
-        self.matrices.values().for_each(|matrix| matrix.upload(gpu, weights));
+        for (&offset, matrix) in &self.matrices {
+            let range = self.arrangement.range_of(Place { offset, len: matrix.len() });
+            match weights {
+                Weights::Floats(values) => gpu.write(matrix, 0, &values[range]),
+                Weights::Mapped(model) => {
+                    upload_packed(gpu, matrix, &model.packed(range, matrix.packing()));
+                    model.release();
+                }
+            }
+        }
         let is_vector = |place: &usize| self.vectors.ranges().any(|range| range.contains(place));
         for (part, place) in self.arrangement.parts(0..usize::MAX).filter(|(_, place)| is_vector(place)) {
             match weights {
@@ -106,56 +151,16 @@ impl Base {
         }
     }
 
-    /// Widens a matrix or a slice of a token table. The result is valid until the next one is widened.
-    pub(super) fn widen(&self, gpu: &Gpu, place: Place) -> (Dispatch, View<'_>) {
-        let widened = self.widened.part(0, place.len);
-        (self.matrices[&place.offset].unpack(gpu, widened), widened)
-    }
-
-    /// Widens a matrix and merges its adapters, whose values are in `trained`.
-    pub(super) fn merge(&self, gpu: &Gpu, dense: &Dense, trained: &Array) -> (Vec<Dispatch>, View<'_>) {
-        let merge = |adapter: &AdapterPlace| {
-            let (a, b) = (adapter.a.of(trained), adapter.b.of(trained));
-            let epilogue = Epilogue::Add { into: adapter.part().of(&self.widened), scale: self.scale };
-            let (i, o) = (adapter.inputs, adapter.outputs);
-            match dense.form {
-                Form::Transposed { .. } => Product::new(o, i, self.rank).dispatch(gpu, b, a, epilogue),
-                Form::Biased(_) => {
-                    Product::new(i, o, self.rank).a_transposed().b_transposed().dispatch(gpu, a, b, epilogue)
-                }
-            }
-        };
-        let (widen, merged) = self.widen(gpu, dense.weights);
-        (std::iter::once(widen).chain(dense.adapters.iter().map(merge)).collect(), merged)
-    }
-
-    /// Computes the adapters' `gradients` from the product's `inputs` and the gradient of its `outputs`. `low` is scratch space for (R, r).
-    pub(super) fn gradients(
-        &self,
-        gpu: &Gpu,
-        dense: &Dense,
-        [trained, gradients]: [&Array; 2],
-        [inputs, outputs, low]: [View<'_>; 3],
-    ) -> Vec<Dispatch> {
-        let (rows, r, to_low) =
-            (low.len / self.rank, self.rank, Epilogue::Replace { into: low, scale: self.scale });
-        let products = |&AdapterPlace { a, b, inputs: i, outputs: o, first }| {
-            let to = |place: Place| Epilogue::Replace { into: place.of(gradients), scale: 1.0 };
-            let of_own = |product: Product| product.a_within(first, dense.outputs);
-            [
-                of_own(Product::new(rows, r, o)).dispatch(gpu, outputs, b.of(trained), to_low),
-                Product::new(r, i, rows).a_transposed().dispatch(gpu, low, inputs, to(a)),
-                Product::new(rows, r, i).b_transposed().dispatch(gpu, inputs, a.of(trained), to_low),
-                of_own(Product::new(o, r, rows).a_transposed()).dispatch(gpu, outputs, low, to(b)),
-            ]
-        };
-        dense.adapters.iter().flat_map(products).collect()
+    /// A matrix, or a slice of a token table.
+    pub(super) fn matrix(&self, place: Place) -> View<'_> {
+        self.matrices[&place.offset].all()
     }
 }
 
-impl AdapterPlace {
-    /// The part of a matrix that produces this adapter's outputs. A matrix that is not transposed has only one adapter.
-    fn part(&self) -> Place {
-        Place { offset: self.first * self.inputs, len: self.inputs * self.outputs }
+/// Writes a matrix's bytes, which are followed by its scales if it is quantized.
+pub(super) fn upload_packed(gpu: &Gpu, matrix: &Array, bytes: &[u8]) {
+    gpu.write(&matrix.words(), 0, bytes);
+    if let Packing::Quantized(_) = matrix.packing() {
+        gpu.write(&matrix.words(), matrix.tables()[1], &LEVELS);
     }
 }

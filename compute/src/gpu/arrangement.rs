@@ -1,4 +1,4 @@
-//! The layout of a model's tensors in GPU memory. Each tensor is aligned for binding and padded to vectors of four.
+//! The layout of a model's tensors in GPU memory. Each tensor is aligned for binding, also in f16, and padded to vectors of four.
 //! Tensors with weight decay come first, so that one dispatch updates everything.
 
 use super::{Array, View};
@@ -52,6 +52,8 @@ impl Piece {
 pub(super) struct Arrangement {
     /// In the order of the flat buffer.
     pieces: Vec<Piece>,
+    /// The offsets of the places.
+    starts: Vec<usize>,
     /// The number of values on the GPU, including the padding, which is always zero.
     pub len: usize,
     /// Values before this offset get weight decay.
@@ -64,6 +66,21 @@ impl Arrangement {
         self.insert(range, len, range.len(), len)
     }
 
+    /// Allocates these ranges of the flat buffer without gaps between them.
+    pub(super) fn place_together<'a>(&mut self, ranges: impl Iterator<Item = &'a Range<usize>>) -> Place {
+        let mut len = 0;
+        for range in ranges {
+            self.add(Piece {
+                range: range.clone(),
+                offset: self.len + len,
+                columns: range.len(),
+                stride: range.len(),
+            });
+            len += range.len();
+        }
+        self.allocate(len)
+    }
+
     /// Allocates a matrix with rows of `columns` values, padding both dimensions to multiples of four.
     pub(super) fn place_matrix(&mut self, range: &Range<usize>, columns: usize) -> Place {
         let (rows, stride) = ((range.len() / columns).next_multiple_of(4), columns.next_multiple_of(4));
@@ -74,10 +91,19 @@ impl Arrangement {
     }
 
     fn insert(&mut self, range: &Range<usize>, len: usize, columns: usize, stride: usize) -> Place {
+        self.add(Piece { range: range.clone(), offset: self.len, columns, stride });
+        self.allocate(len)
+    }
+
+    fn add(&mut self, piece: Piece) {
+        let at = self.pieces.partition_point(|other| other.range.start < piece.range.start);
+        self.pieces.insert(at, piece);
+    }
+
+    fn allocate(&mut self, len: usize) -> Place {
         let place = Place { offset: self.len, len };
-        let at = self.pieces.partition_point(|other| other.range.start < range.start);
-        self.pieces.insert(at, Piece { range: range.clone(), offset: place.offset, columns, stride });
-        self.len += len.next_multiple_of(Array::ALIGNMENT);
+        self.starts.push(place.offset);
+        self.len += len.next_multiple_of(Array::F16_ALIGNMENT);
         place
     }
 
@@ -89,7 +115,7 @@ impl Arrangement {
     /// Divides the values among buffers of at most `most`, as far as possible. A buffer begins with a matrix, at one of
     /// the offsets `within` a matrix, or with the vectors, which some kernels bind together.
     pub(super) fn buffers(&self, most: usize, within: Vec<usize>) -> Vec<Range<usize>> {
-        let starts = self.pieces.iter().map(|piece| piece.offset).filter(|offset| *offset <= self.decayed);
+        let starts = self.starts.iter().copied().filter(|offset| *offset <= self.decayed);
         let cuts: BTreeSet<usize> = starts.chain(within).chain([self.len]).collect();
         let (mut buffers, mut last) = (Vec::new(), 0..0);
         for cut in cuts {
@@ -114,8 +140,10 @@ impl Arrangement {
 
     /// The alignment that all parts of the flat buffer have on the GPU.
     pub(super) fn unit(&self) -> usize {
-        let is_filled_up = |piece: &Piece| piece.columns < piece.range.len();
-        if self.pieces.iter().any(is_filled_up) { 4 } else { Array::ALIGNMENT }
+        let is_unaligned = |piece: &Piece| {
+            piece.columns < piece.range.len() || !piece.offset.is_multiple_of(Array::ALIGNMENT)
+        };
+        if self.pieces.iter().any(is_unaligned) { 4 } else { Array::ALIGNMENT }
     }
 
     /// The parts of a range of the flat buffer: each as a range of it, and where it begins on the device.
@@ -136,36 +164,36 @@ mod tests {
         arrangement.place(&(10..20), 12);
         arrangement.end_of_matrices();
         arrangement.place(&(0..10), 10);
-        assert_eq!((arrangement.decayed, arrangement.len), (64, 128));
+        assert_eq!((arrangement.decayed, arrangement.len), (128, 256));
         let parts: Vec<_> = arrangement.parts(4..13).collect();
-        assert_eq!(parts, [(4..10, 68), (10..13, 0)]);
+        assert_eq!(parts, [(4..10, 132), (10..13, 0)]);
         assert_eq!(arrangement.parts(20..25).count(), 0);
     }
 
     #[test]
     fn buffers_end_between_matrices_or_where_that_is_allowed() {
         let mut arrangement = Arrangement::default();
-        for range in [0..64, 64..128, 128..448] {
+        for range in [0..128, 128..256, 256..896] {
             arrangement.place(&range, range.len());
         }
         arrangement.end_of_matrices();
-        for range in [448..450, 450..452, 452..454] {
+        for range in [896..898, 898..900, 900..902] {
             arrangement.place(&range, range.len());
         }
         assert_eq!(
-            arrangement.buffers(128, vec![256, 384]),
-            [0..128, 128..256, 256..384, 384..448, 448..640]
+            arrangement.buffers(256, vec![512, 768]),
+            [0..256, 256..512, 512..768, 768..896, 896..1280]
         );
-        assert_eq!(arrangement.buffers(448, Vec::new()), [0..448, 448..640]);
+        assert_eq!(arrangement.buffers(896, Vec::new()), [0..896, 896..1280]);
     }
 
     #[test]
     fn rows_of_a_matrix_are_filled_up_to_whole_vectors() {
         let mut arrangement = Arrangement::default();
         assert_eq!(arrangement.place_matrix(&(0..15), 5), Place { offset: 0, len: 4 * 8 });
-        assert_eq!(arrangement.place_matrix(&(15..27), 4), Place { offset: 64, len: 4 * 4 });
+        assert_eq!(arrangement.place_matrix(&(15..27), 4), Place { offset: 128, len: 4 * 4 });
         let parts: Vec<_> = arrangement.parts(0..27).collect();
-        assert_eq!(parts, [(0..5, 0), (5..10, 8), (10..15, 16), (15..27, 64)]);
+        assert_eq!(parts, [(0..5, 0), (5..10, 8), (10..15, 16), (15..27, 128)]);
         let parts: Vec<_> = arrangement.parts(7..11).collect();
         assert_eq!(parts, [(7..10, 10), (10..11, 16)]);
         assert_eq!((arrangement.unit(), Arrangement::default().unit()), (4, 64));

@@ -1,34 +1,60 @@
 //! Arrays on the GPU, which may be spread over several buffers, and the accounting of their memory.
 
 use super::{Gpu, GpuError};
+use crate::huggingface::{self, LEVELS, Packing};
 use std::ops::Range;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-/// f32 values, or other numbers of four bytes, on the device; or activations in 16 bits, which only kernels read and write.
+/// Values of one number type on the device. Integers of four bytes count as f32. The host reads and writes other types as
+/// [`Array::words`].
 #[derive(Clone, Debug)]
 pub(crate) struct Array {
     /// Ranges of its values in ascending order, each with its buffer. Values between them do not exist.
     buffers: Arc<[(Range<usize>, wgpu::Buffer)]>,
-    f16: bool,
+    packing: Packing,
 }
 
 impl Array {
     /// Values between two places that can be bound: 256 bytes, the most that any adapter asks for.
     pub(crate) const ALIGNMENT: usize = 64;
+    /// The same for values in f16.
+    pub(super) const F16_ALIGNMENT: usize = 2 * Array::ALIGNMENT;
 
     /// Number of values.
     pub(crate) fn len(&self) -> usize {
         self.buffers.last().map_or(0, |(range, _)| range.end)
     }
 
-    /// Whether its values have 16 bits.
-    pub(crate) fn is_f16(&self) -> bool {
-        self.f16
+    /// Its number type.
+    pub(super) fn packing(&self) -> Packing {
+        self.packing
     }
 
-    /// Bytes of so many of its values.
+    pub(crate) fn is_f16(&self) -> bool {
+        self.packing == Packing::F16
+    }
+
+    /// The offset in bytes of a value.
     pub(crate) fn bytes(&self, values: usize) -> u64 {
-        bytes_of(values, self.f16)
+        (values * self.packing.bits() / 8) as u64
+    }
+
+    /// The bytes that a binding of so many values needs. A quantized array is bound whole.
+    pub(super) fn size(&self, values: usize) -> u64 {
+        size_of(values.next_multiple_of(4), self.packing)
+    }
+
+    /// The words at which the scales and the levels of a quantized array begin. They follow its codes.
+    pub(super) fn tables(&self) -> [usize; 2] {
+        let Packing::Quantized(_) = self.packing else { return [0; 2] };
+        let scales = self.len() * self.packing.bits() / 32;
+        [scales, scales + self.len() / huggingface::BLOCK]
+    }
+
+    /// The same memory as words of four bytes, if it is in one buffer.
+    pub(super) fn words(&self) -> Array {
+        let words = (0..self.size(self.len()) as usize / 4, self.buffers[0].1.clone());
+        Array { buffers: [words].into(), packing: Packing::F32 }
     }
 
     /// The values of each buffer.
@@ -52,8 +78,10 @@ impl Array {
     }
 }
 
-fn bytes_of(values: usize, f16: bool) -> u64 {
-    values as u64 * if f16 { 2 } else { 4 }
+fn size_of(values: usize, packing: Packing) -> u64 {
+    let tables =
+        if let Packing::Quantized(_) = packing { values / huggingface::BLOCK + LEVELS.len() } else { 0 };
+    (values * packing.bits() / 8 + 4 * tables) as u64
 }
 
 /// The allocator takes blocks of this many bytes from the driver, and a larger buffer gets a block of its own size. With
@@ -77,18 +105,10 @@ pub(super) fn footprint(buffers: &[u64]) -> u64 {
 /// What has been allocated on a device.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// Whether buffers are only counted.
-    is_counting: bool,
     /// The bytes of each buffer.
     sizes: Vec<u64>,
     /// Why allocating has stopped: usually the first thing that did not fit.
-    excess: Option<String>,
-}
-
-impl Memory {
-    pub(super) fn counting() -> Memory {
-        Memory { is_counting: true, ..Memory::default() }
-    }
+    fault: Option<GpuError>,
 }
 
 fn megabytes(bytes: u64) -> u64 {
@@ -98,17 +118,17 @@ fn megabytes(bytes: u64) -> u64 {
 impl Gpu {
     /// An array of `len` zeros in one buffer.
     pub(crate) fn array(&self, name: &str, len: usize) -> Array {
-        self.array_of(name, std::iter::once(0..len), false)
+        self.array_of(name, std::iter::once(0..len), Packing::F32)
     }
 
     /// An array of zeros with a buffer for each of these ranges.
     pub(super) fn spread(&self, name: &str, ranges: impl IntoIterator<Item = Range<usize>>) -> Array {
-        self.array_of(name, ranges, false)
+        self.array_of(name, ranges, Packing::F32)
     }
 
-    /// An array for `len` activations that a backward pass needs.
-    pub(crate) fn activations(&self, name: &str, len: usize) -> Array {
-        self.array_of(name, std::iter::once(0..len), self.f16)
+    /// An array of `len` zeros in the number type that this device's products read.
+    pub(crate) fn operands(&self, name: &str, len: usize) -> Array {
+        self.array_of(name, std::iter::once(0..len), if self.f16 { Packing::F16 } else { Packing::F32 })
     }
 
     /// Two arrays of at least these lengths, which all products share.
@@ -122,13 +142,19 @@ impl Gpu {
         })
     }
 
-    fn array_of(&self, name: &str, ranges: impl IntoIterator<Item = Range<usize>>, f16: bool) -> Array {
+    /// As [`Gpu::spread`], with any number type.
+    pub(super) fn array_of(
+        &self,
+        name: &str,
+        ranges: impl IntoIterator<Item = Range<usize>>,
+        packing: Packing,
+    ) -> Array {
         let buffers = ranges.into_iter().map(|range| {
             // Vectors of four are read whole.
             let len = range.len().next_multiple_of(4).max(4);
-            (range.start..range.start + len, self.buffer(name, bytes_of(len, f16)))
+            (range.start..range.start + len, self.buffer(name, size_of(len, packing)))
         });
-        Array { buffers: buffers.collect(), f16 }
+        Array { buffers: buffers.collect(), packing }
     }
 
     fn buffer(&self, name: &str, size: u64) -> wgpu::Buffer {
@@ -140,7 +166,9 @@ impl Gpu {
         let scope = self.device.push_error_scope(wgpu::ErrorFilter::OutOfMemory);
         let buffer = self.device.create_buffer(&descriptor);
         if pollster::block_on(scope.pop()).is_some() {
-            self.stop_allocating(format!("its driver refused {} MB for \"{name}\"", megabytes(size)));
+            self.stop_allocating(
+                self.too_small(format!("its driver refused {} MB for \"{name}\"", megabytes(size))),
+            );
         }
         buffer
     }
@@ -152,8 +180,12 @@ impl Gpu {
     }
 
     /// Makes [`Gpu::allocating`] fail, and the rest of its work quick.
-    pub(super) fn stop_allocating(&self, reason: String) {
-        self.memory().excess.get_or_insert(reason);
+    pub(super) fn stop_allocating(&self, fault: GpuError) {
+        self.memory().fault.get_or_insert(fault);
+    }
+
+    fn too_small(&self, reason: String) -> GpuError {
+        GpuError::TooSmall { adapter: self.adapter.name.clone(), reason }
     }
 
     /// Notes a buffer or a binding that is larger than the driver allows.
@@ -161,30 +193,31 @@ impl Gpu {
         if size > most {
             let (size, most) = (megabytes(size), megabytes(most));
             let reason = format!("\"{name}\" needs {size} MB in one piece, and the driver allows {most} MB");
-            self.stop_allocating(reason);
+            self.stop_allocating(self.too_small(reason));
         }
     }
 
-    /// Whether new buffers and dispatches are placeholders, for which nothing is compiled, tuned or written.
+    /// Whether new buffers and dispatches are placeholders, for which nothing is compiled or written.
     pub(super) fn has_placeholders(&self) -> bool {
-        let memory = self.memory();
-        memory.is_counting || memory.excess.is_some()
+        self.rehearsal.is_some() || self.fault().is_some()
+    }
+
+    /// Why allocating has stopped, unless [`Gpu::allocating`] has reported it.
+    pub(super) fn fault(&self) -> Option<GpuError> {
+        self.memory().fault.clone()
     }
 
     /// Runs `make`, and reports an error if what it makes does not fit or is invalid.
     pub(crate) fn allocating<T>(&self, make: impl FnOnce() -> T) -> Result<T, GpuError> {
         let memory = self.device.push_error_scope(wgpu::ErrorFilter::OutOfMemory);
-        let validation = self.device.push_error_scope(wgpu::ErrorFilter::Validation);
-        self.counter();
-        let made = make();
-        let [invalid, exhausted] = [validation, memory].map(|scope| pollster::block_on(scope.pop()));
-        let adapter = self.adapter.name.clone();
+        let (made, invalid) = self.validating(|| {
+            self.counter();
+            make()
+        });
+        let exhausted = pollster::block_on(memory.pop()).map(|error| self.too_small(error.to_string()));
+        let invalid = invalid.map(|reason| GpuError::Unfit { adapter: self.adapter.name.clone(), reason });
         // A failed allocation causes validation errors too.
-        match (exhausted.map(|error| error.to_string()).or(self.memory().excess.clone()), invalid) {
-            (Some(reason), _) => Err(GpuError::TooSmall { adapter, reason }),
-            (None, Some(error)) => Err(GpuError::Unfit { adapter, reason: error.to_string() }),
-            (None, None) => Ok(made),
-        }
+        exhausted.or(self.memory().fault.take()).or(invalid).map_or(Ok(made), Err)
     }
 
     /// Number and bytes of the buffers made so far.
@@ -204,9 +237,10 @@ impl Gpu {
         bytes as usize / 4 / Array::ALIGNMENT * Array::ALIGNMENT
     }
 
-    /// Splits a range of an array into pieces that can be bound.
+    /// Splits a range of an array into pieces that can be bound, also in f16, and that an optimizer updates within one submission.
     pub(super) fn bindable(&self, array: &Array, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-        array.pieces(range, self.most_bound())
+        let quick = ((self.speed.bytes * self.submission / 32.0) as usize).max(1 << 20);
+        array.pieces(range, self.most_bound().min(quick) / Array::F16_ALIGNMENT * Array::F16_ALIGNMENT)
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {

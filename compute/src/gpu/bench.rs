@@ -125,15 +125,9 @@ pub fn measure(mut engine: GpuEngine, seconds: f64) -> Result<GpuBenchReport, En
     })
 }
 
-/// Seconds of one of `count` runs.
-fn time(gpu: &Gpu, dispatches: &[&Dispatch], count: usize) -> Result<f64, GpuError> {
-    let all = || dispatches.iter().copied().cycle().take(count * dispatches.len());
-    gpu.run(dispatches.iter().copied());
-    gpu.wait()?;
-    let begun = Instant::now();
-    gpu.run(all());
-    gpu.wait()?;
-    Ok(begun.elapsed().as_secs_f64() / count as f64)
+/// The shorter of two times.
+fn time(gpu: &Gpu, dispatches: &[&Dispatch]) -> Result<f64, GpuError> {
+    Ok(gpu.seconds(dispatches)?.min(gpu.seconds(dispatches)?))
 }
 
 /// The dispatches of a step by kernel.
@@ -146,7 +140,7 @@ fn kernels<'a>(
         by_name.entry(dispatch.name).or_default().push(dispatch);
     }
     let of = |(name, dispatches): (&'static str, Vec<&Dispatch>)| {
-        let seconds = time(gpu, &dispatches, 3)?;
+        let seconds = time(gpu, &dispatches)?;
         let flops: f64 = dispatches.iter().map(|dispatch| dispatch.flops).sum();
         Ok((name, KernelReport { count: dispatches.len(), seconds, gflops: flops / seconds / 1e9 }))
     };
@@ -157,10 +151,10 @@ fn kernels<'a>(
 fn ceiling(gpu: &Gpu) -> Result<f64, GpuError> {
     let mut best = 0.0_f64;
     for side in SIDES {
-        let [a, b, c] = ["a", "b", "c"].map(|name| gpu.array(name, side * side));
+        let [a, b, c] = ["a", "b", "c"].map(|name| gpu.operands(name, side * side));
         let epilogue = Epilogue::Replace { into: c.all(), scale: 1.0 };
         let product = Product::new(side, side, side).dispatch(gpu, a.all(), b.all(), epilogue);
-        let seconds = time(gpu, &[&product], 5)?;
+        let seconds = time(gpu, &[&product])?;
         best = best.max(product.flops / seconds / 1e9);
         if seconds > TIME_LIMIT.as_secs_f64() / 64.0 {
             break;
@@ -173,7 +167,7 @@ fn ceiling(gpu: &Gpu) -> Result<f64, GpuError> {
 fn copy_bandwidth(gpu: &Gpu) -> Result<f64, GpuError> {
     let [from, into] = ["from", "into"].map(|name| gpu.array(name, 16 << 20));
     let copies = super::parts::sum(gpu, &from, &into, true);
-    let seconds = time(gpu, &copies.iter().collect::<Vec<_>>(), 10)?;
+    let seconds = time(gpu, &copies.iter().collect::<Vec<_>>())?;
     Ok(2.0 * 4.0 * f64::from(16 << 20) / seconds)
 }
 
@@ -181,5 +175,5 @@ fn copy_bandwidth(gpu: &Gpu) -> Result<f64, GpuError> {
 fn dispatch_seconds(gpu: &Gpu) -> Result<f64, GpuError> {
     let [from, into] = ["from", "into"].map(|name| gpu.array(name, 4));
     let nothing = super::parts::sum(gpu, &from, &into, true);
-    time(gpu, &nothing.iter().collect::<Vec<_>>(), 1000)
+    Ok(time(gpu, &[&nothing[0]; 1000])? / 1000.0)
 }

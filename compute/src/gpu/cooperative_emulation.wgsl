@@ -1,47 +1,85 @@
-// Stands in for cooperative.wgsl in tests, on drivers without such matrices.
+// Stands in for cooperative.wgsl in tests, with matrices and subgroups of any size. A lane has one row of a left matrix, and
+// OWN_SUMS values of that row of a sum.
 
-alias Operand = f32;
-// The same 16 bytes. Eight of these operands would exceed a workgroup memory of 32 KiB.
-const PADDING: u32 = 4u;
-// Where a matrix begins, and the distances between its rows and its columns.
-alias Left = vec3u;
+const OWN_SUMS = UNIT * UNIT / LANES;
+
+alias Left = array<vec2u, UNIT / 4u>;
+// Where it begins, and the distances between its rows and its columns, in values. It is read when it is multiplied.
 alias Right = vec3u;
-// One more than an index of `held`, or 0 for zeros. Arrays as values would take minutes to compile.
-alias Sum = u32;
+alias Sum = array<f32, OWN_SUMS>;
 
-// This invocation's share of each sum, for subgroups of at least four.
-var<private> held: array<array<f32, UNIT * UNIT / 4u>, 16>;
-var<private> latest: Sum;
+var<workgroup> staged: array<vec2u, STAGED>;
+var<workgroup> results: array<f32, 4u * RESULTS>;
 
-fn rounded(value: vec4f) -> vec4f {
-    return vec4f(unpack2x16float(pack2x16float(value.xy)), unpack2x16float(pack2x16float(value.zw)));
+var<private> subgroup: u32;
+var<private> lane: u32;
+
+@compute @workgroup_size(THREADS)
+fn main(@builtin(workgroup_id) dispatched: vec3u, @builtin(local_invocation_index) index: u32) {
+    subgroup = index / LANES;
+    lane = index % LANES;
+    work(first_group() + dispatched);
 }
 
-fn load_left(first: u32, stride: u32) -> Left {
-    return select(vec3u(first, 1u, stride), vec3u(first, stride, 1u), A_DEEP == 1u);
+fn stage(at: u32, halves: vec2u) {
+    staged[at] = halves;
 }
 
-fn load_right(first: u32, stride: u32) -> Right {
-    return select(vec3u(first, 1u, stride), vec3u(first, stride, 1u), B_DEEP == 0u);
+fn result(at: u32) -> vec4f {
+    return vec4f(results[4u * at], results[4u * at + 1u], results[4u * at + 2u], results[4u * at + 3u]);
+}
+
+fn set_result(at: u32, value: vec4f) {
+    for (var i = 0u; i < 4u; i++) {
+        results[4u * at + i] = value[i];
+    }
+}
+
+fn half_at(at: u32) -> u32 {
+    return staged[at / 4u][at / 2u % 2u] >> (at % 2u * 16u) & 0xffffu;
+}
+
+fn left_by_rows(at: u32, stride: u32) -> Left {
+    var row: Left;
+    for (var k = 0u; k < UNIT / 4u; k++) {
+        row[k] = staged[at + lane % UNIT * stride + k];
+    }
+    return row;
+}
+
+fn left_by_columns(at: u32, stride: u32) -> Left {
+    var row: Left;
+    for (var k = 0u; k < not_unrolled(UNIT); k++) {
+        row[k / 4u][k / 2u % 2u] |= half_at(4u * (at + k * stride) + lane % UNIT) << (k % 2u * 16u);
+    }
+    return row;
+}
+
+fn right_by_rows(at: u32, stride: u32) -> Right {
+    return vec3u(4u * at, 4u * stride, 1u);
+}
+
+fn right_by_columns(at: u32, stride: u32) -> Right {
+    return vec3u(4u * at, 1u, 4u * stride);
+}
+
+// Copies of these loops would take minutes to compile.
+fn not_unrolled(count: u32) -> u32 {
+    return count + subgroup / THREADS;
 }
 
 fn multiply_add(left: Left, right: Right, before: Sum) -> Sum {
-    latest = select(latest, latest % 16u + 1u, before == 0u);
-    let sum = select(before, latest, before == 0u);
-    let lane = subgroupExclusiveAdd(1u);
-    let lanes = subgroupAdd(1u);
-    for (var i = 0u; i < UNIT * UNIT * UNIT / lanes; i++) {
-        let at = i / UNIT * lanes + lane;
+    var sum = before;
+    for (var i = 0u; i < not_unrolled(OWN_SUMS * UNIT); i++) {
         let k = i % UNIT;
-        let product = staged[dot(left, vec3u(1u, at / UNIT, k))] * staged[dot(right, vec3u(1u, k, at % UNIT))];
-        held[sum - 1u][i / UNIT] = select(held[sum - 1u][i / UNIT], 0.0, before + k == 0u) + product;
+        let other = half_at(dot(right, vec3u(1u, k, lane / UNIT * OWN_SUMS + i / UNIT)));
+        sum[i / UNIT] += unpack2x16float(left[k / 4u][k / 2u % 2u])[k % 2u] * unpack2x16float(other).x;
     }
     return sum;
 }
 
-fn store_sum(sum: Sum, first: u32) {
-    let lanes = subgroupAdd(1u);
-    for (var at = subgroupExclusiveAdd(1u); at < UNIT * UNIT; at += lanes) {
-        results[first + at] = held[sum - 1u][at / lanes];
+fn store_sum(sum: Sum, at: u32, stride: u32) {
+    for (var i = 0u; i < OWN_SUMS; i++) {
+        results[4u * (at + lane % UNIT * stride) + lane / UNIT * OWN_SUMS + i] = sum[i];
     }
 }

@@ -2,7 +2,7 @@
 
 use super::arrangement::{Arrangement, Place};
 use super::pairs::Pairs;
-use super::places::{BlockPlaces, Dense, Form, Places, Positions};
+use super::places::{BlockPlaces, Dense, Form, Places, Positions, padded};
 use crate::model::DecoderShape;
 
 /// Lays out a model with a sequence length of `window`.
@@ -21,7 +21,7 @@ pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arra
         inputs,
         outputs: weights.len / inputs,
         form: Form::Transposed { pairs, bias: None },
-        adapters: Vec::new(),
+        adapters: None,
     };
     let blocks = layout.blocks.iter().enumerate().map(|(layer, block)| BlockPlaces {
         qkv: dense(place(&block.qkv), c, rotated),
@@ -32,7 +32,7 @@ pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arra
         uses_rope: shape.rope.uses_rope(layer),
     });
     let mut blocks: Vec<BlockPlaces> = blocks.collect();
-    let table = shape.vocabulary.next_multiple_of(4) * c;
+    let table = padded(shape.vocabulary) * c;
     let tokens = arrangement.place(&layout.tokens, table);
     let head = if shape.tied { tokens } else { arrangement.place(&layout.head, table) };
     arrangement.end_of_matrices();

@@ -1,16 +1,16 @@
-//! An open wgpu device, with its compiled pipelines and its failures.
+//! An open wgpu device, with its settings and its failures.
 
 use super::adapter::{self, Adapter};
 use super::array::{BLOCK, Memory};
 use super::cooperative::{self, Cooperative};
-use super::matmul::Product;
-use super::submission::{Counter, MOST_FLOPS};
-use super::tiles::{self, Tiles, Tiling};
-use super::{Array, Dispatch, GpuError, GpuOptions, Kernel};
-use std::collections::BTreeMap;
+use super::pipelines::{Pipelines, Rehearsal};
+use super::speed::Speed;
+use super::submission::Counter;
+use super::tuner::Tuner;
+use super::{Array, GpuError, GpuOptions};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// An open device.
@@ -20,13 +20,13 @@ pub(crate) struct Gpu {
     pub(super) is_shared: bool,
     /// The limits that arrays and bindings are cut to. Tests lower them.
     pub(super) limits: wgpu::Limits,
-    pub(super) most_flops: f64,
-    /// Whether activations are kept in 16 bits.
+    pub(super) speed: Speed,
+    /// The seconds that a submission should take.
+    pub(super) submission: f64,
+    /// Whether products read their operands in f16.
     pub(super) f16: bool,
-    /// The matrix units that products may use.
+    /// The matrix units, which need such operands.
     pub(super) cooperative: Option<Cooperative>,
-    /// The tiling of all products, in the place of tuning.
-    pub(super) fixed_tiling: Option<Tiling>,
     /// The fraction of the GPU's time to use, and how to wait for the rest.
     pub(super) share: f32,
     pub(super) sleep: fn(Duration),
@@ -34,9 +34,11 @@ pub(crate) struct Gpu {
     pub(super) partial_sums: Mutex<[Option<Array>; 2]>,
     pub(super) device: wgpu::Device,
     pub(super) queue: wgpu::Queue,
-    /// Compiled kernels by their text.
-    pipelines: Arc<Mutex<BTreeMap<String, wgpu::ComputePipeline>>>,
-    tiles: Mutex<Tiles>,
+    pub(super) pipelines: Arc<Pipelines>,
+    /// Without it, every kernel is the default variant.
+    pub(super) tuner: Option<Arc<Mutex<Tuner>>>,
+    /// Present if buffers and kernels are only noted.
+    pub(super) rehearsal: Option<Mutex<Rehearsal>>,
     pub(super) memory: Mutex<Memory>,
     /// The values that were written since writing last waited for the GPU.
     pub(super) staged: AtomicUsize,
@@ -46,25 +48,21 @@ pub(crate) struct Gpu {
     /// The first error. The driver reports it to a callback, and callers that wait for results find it here.
     failure: Arc<Mutex<Option<String>>>,
     #[cfg(test)]
-    compiler: Option<Arc<Compiler>>,
+    pub(super) compiler: Option<Arc<Compiler>>,
 }
 
 /// Gives the text that a faulty driver makes of a kernel.
 #[cfg(test)]
-type Compiler = dyn Fn(&Kernel) -> String + Send + Sync;
+pub(super) type Compiler = dyn Fn(&super::Kernel) -> String + Send + Sync;
 
 impl Gpu {
     /// Opens a GPU with its full limits, and with subgroup operations if it has them. A device for a trial refuses
-    /// more memory than its driver reports as available.
-    pub(crate) fn open(
-        on: &GpuOptions,
-        with_matrix_units: bool,
-        is_trial: bool,
-    ) -> Result<Arc<Gpu>, GpuError> {
+    /// more memory than its driver reports as available, and runs nothing.
+    pub(crate) fn open(on: &GpuOptions, is_trial: bool) -> Result<Arc<Gpu>, GpuError> {
         let (found, adapter) = adapter::choose(&on.adapter, is_trial)?;
-        let cooperative = Cooperative::of(&found).filter(|_| with_matrix_units);
+        let cooperative = Cooperative::of(&found).filter(|_| on.allows_matrix_units());
         let (required_features, experimental_features) = match cooperative {
-            // SAFETY: the experimental feature is used by one kernel of this program, which keeps to its own workgroup memory.
+            // SAFETY: the experimental feature is used only by this program's kernels, and only on their own workgroup memory.
             Some(_) => (cooperative::FEATURES, unsafe { wgpu::ExperimentalFeatures::enabled() }),
             None => (found.features() & wgpu::Features::SUBGROUP, wgpu::ExperimentalFeatures::disabled()),
         };
@@ -82,9 +80,24 @@ impl Gpu {
         let is_shared =
             matches!(found.get_info().device_type, wgpu::DeviceType::IntegratedGpu | wgpu::DeviceType::Cpu);
         let (share, failure) = (on.share, watch(&device));
-        let gpu =
-            Gpu { f16: on.f16, cooperative, share, is_shared, ..Gpu::of(device, queue, adapter, failure) };
-        Ok(Arc::new(Gpu { tiles: Mutex::new(Tiles::of(&gpu, on.tiles.as_deref())), ..gpu }))
+        let (f16, submission) = (on.uses_f16(cooperative.is_some()), on.submission.as_secs_f64());
+        let mut gpu = Gpu {
+            f16,
+            cooperative,
+            share,
+            submission,
+            is_shared,
+            ..Gpu::of(device, queue, adapter, failure)
+        };
+        if !is_trial {
+            gpu.cooperative = cooperative.map(|reported| gpu.again().probe(reported)).transpose()?;
+        }
+        // Times on a software renderer mean nothing, and it has no time limit.
+        if !is_trial && !gpu.adapter.software {
+            let tuner = Tuner::of(&gpu, on.tiles.as_deref())?;
+            (gpu.speed, gpu.tuner) = (tuner.speed(), Some(Arc::new(tuner.into())));
+        }
+        Ok(Arc::new(gpu))
     }
 
     fn of(
@@ -97,17 +110,18 @@ impl Gpu {
             adapter,
             is_shared: false,
             limits: device.limits(),
-            most_flops: MOST_FLOPS,
+            speed: Speed::ASSUMED,
+            submission: GpuOptions::SUBMISSION.as_secs_f64(),
             f16: false,
             cooperative: None,
-            fixed_tiling: None,
             share: 1.0,
             sleep: std::thread::sleep,
             partial_sums: Mutex::default(),
             device,
             queue,
             pipelines: Arc::default(),
-            tiles: Mutex::default(),
+            tuner: None,
+            rehearsal: None,
             memory: Mutex::default(),
             staged: AtomicUsize::new(0),
             staging: Mutex::default(),
@@ -118,15 +132,15 @@ impl Gpu {
         }
     }
 
-    /// The same device, without this one's arrays and tuning.
+    /// The same device, without this one's arrays, tuner and share of the time.
     pub(super) fn again(&self) -> Gpu {
         Gpu {
             is_shared: self.is_shared,
             limits: self.limits.clone(),
-            most_flops: self.most_flops,
+            speed: self.speed,
+            submission: self.submission,
             f16: self.f16,
             cooperative: self.cooperative,
-            fixed_tiling: self.fixed_tiling,
             pipelines: Arc::clone(&self.pipelines),
             #[cfg(test)]
             compiler: self.compiler.clone(),
@@ -160,7 +174,7 @@ impl Gpu {
         self.with(|gpu| gpu.limits.max_storage_buffer_binding_size = bytes)
     }
 
-    /// The same device, with activations in 16 bits.
+    /// The same device, with operands in f16.
     #[cfg(test)]
     pub(crate) fn with_f16(&self) -> Arc<Gpu> {
         self.with(|gpu| gpu.f16 = true)
@@ -168,26 +182,16 @@ impl Gpu {
 
     /// The same device with a driver that compiles another text for each kernel.
     #[cfg(test)]
-    pub(super) fn compiling(&self, text_of: impl Fn(&Kernel) -> String + Send + Sync + 'static) -> Arc<Gpu> {
+    pub(super) fn compiling(
+        &self,
+        text_of: impl Fn(&super::Kernel) -> String + Send + Sync + 'static,
+    ) -> Arc<Gpu> {
         self.with(|gpu| gpu.compiler = Some(Arc::new(text_of)))
     }
 
     /// Whether kernels may use subgroup operations.
     pub(super) fn has_subgroups(&self) -> bool {
         self.device.features().contains(wgpu::Features::SUBGROUP)
-    }
-
-    /// The fastest tiling for a product, if this GPU is worth tuning.
-    pub(super) fn tiling(&self, product: &Product, dispatch: impl Fn(Tiling) -> Dispatch) -> Option<Tiling> {
-        if crate::ending::is_near() {
-            self.stop_allocating("the program is stopping".into());
-        }
-        self.fixed_tiling
-            .or_else(|| self.tiles().tiling(self, product, |tiling| tiles::time(self, &dispatch(tiling))))
-    }
-
-    pub(super) fn tiles(&self) -> MutexGuard<'_, Tiles> {
-        self.tiles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until everything submitted is done.
@@ -198,7 +202,7 @@ impl Gpu {
     /// Waits until a submission and all before it are done.
     pub(crate) fn wait_for(&self, submission: Option<wgpu::SubmissionIndex>) -> Result<(), GpuError> {
         let poll = wgpu::PollType::Wait { submission_index: submission, timeout: None };
-        // wgpu 30 panics if the driver reports that the GPU is lost. It holds no lock at that point.
+        // wgpu panics if the driver reports that the GPU is lost. It holds no lock at that point.
         match catch_unwind(AssertUnwindSafe(|| self.device.poll(poll))) {
             Ok(polled) => polled.map_err(|error| self.lost(&error.to_string()))?,
             Err(_) => return Err(self.lost("the driver reported that the GPU was lost")),
@@ -209,7 +213,7 @@ impl Gpu {
     /// Whether anything went wrong since the device was opened.
     pub(crate) fn check(&self) -> Result<(), GpuError> {
         match &*self.failure.lock().unwrap_or_else(PoisonError::into_inner) {
-            None => Ok(()),
+            None => self.fault().map_or(Ok(()), |fault| Err(self.failed(&fault.to_string()))),
             Some(reason) => Err(self.lost(reason)),
         }
     }
@@ -218,46 +222,17 @@ impl Gpu {
         GpuError::Lost { adapter: self.adapter.name.clone(), reason: reason.to_owned() }
     }
 
-    pub(super) fn pipeline(&self, kernel: &Kernel) -> wgpu::ComputePipeline {
-        #[cfg(test)]
-        let kernel = &self
-            .compiler
-            .as_ref()
-            .map_or(kernel.clone(), |text_of| Kernel::new(kernel.name, &[&text_of(kernel)]));
-        #[cfg(test)]
-        let kernel = &super::testing::emulated_if_needed(kernel, self);
-        let mut pipelines = self.pipelines.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pipeline) = pipelines.get(&kernel.source) {
-            return pipeline.clone();
-        }
-        let pipeline = self.device.create_compute_pipeline(&wgpu::ComputePipelineDescriptor {
-            label: Some(kernel.name),
-            layout: None,
-            module: &self.module(kernel),
-            entry_point: Some("main"),
-            compilation_options: wgpu::PipelineCompilationOptions {
-                // Every kernel writes what it reads of its workgroup's memory.
-                zero_initialize_workgroup_memory: false,
-                ..wgpu::PipelineCompilationOptions::default()
-            },
-            cache: None,
-        });
-        pipelines.insert(kernel.source.clone(), pipeline.clone());
-        pipeline
+    pub(super) fn failed(&self, reason: &str) -> GpuError {
+        GpuError::Failed { adapter: self.adapter.name.clone(), reason: reason.to_owned() }
     }
 
-    fn module(&self, kernel: &Kernel) -> wgpu::ShaderModule {
-        let source = wgpu::ShaderSource::Wgsl(kernel.source.as_str().into());
-        let descriptor = wgpu::ShaderModuleDescriptor { label: Some(kernel.name), source };
-        if cfg!(debug_assertions) {
-            return self.device.create_shader_module(descriptor);
-        }
-        // SAFETY: the shaders are part of this program, and tests run every kernel with checks at sizes that are not
-        // multiples of its tiles, so no loop is endless and no index is out of bounds. Checks in the inner loop of a
-        // matrix product make it up to 64% slower.
-        unsafe {
-            self.device.create_shader_module_trusted(descriptor, wgpu::ShaderRuntimeChecks::unchecked())
-        }
+    /// Runs `make`, and also returns the first thing that wgpu or the driver refused on this thread.
+    pub(super) fn validating<T>(&self, make: impl FnOnce() -> T) -> (T, Option<String>) {
+        let outer = self.device.push_error_scope(wgpu::ErrorFilter::Validation);
+        let inner = self.device.push_error_scope(wgpu::ErrorFilter::Internal);
+        let made = make();
+        let [internal, invalid] = [inner, outer].map(|scope| pollster::block_on(scope.pop()));
+        (made, internal.or(invalid).map(|error| error.to_string()))
     }
 }
 

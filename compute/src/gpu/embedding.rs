@@ -38,7 +38,7 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// Allocates space for `rows` tokens and their targets.
     pub(crate) fn new(gpu: &Gpu, rows: usize) -> Inputs {
-        let numbers = vec![0; 9 * Inputs::part(rows)];
+        let numbers = vec![0; 10 * Inputs::part(rows)];
         Inputs { rows, learned: rows, array: gpu.array("inputs", numbers.len()), numbers }
     }
 
@@ -50,13 +50,14 @@ impl Inputs {
     /// target.
     pub(crate) fn write(&mut self, gpu: &Gpu, batch: &[u32], context: usize) {
         let mut parts = self.numbers.chunks_exact_mut(Inputs::part(self.rows));
-        let [tokens, targets, _, _, firsts, begins, ends, learned_rows, places] =
-            [(); 9].map(|()| parts.next().unwrap_or_default());
+        let [tokens, targets, _, _, firsts, begins, ends, learned_rows, places, row_ends] =
+            [(); 10].map(|()| parts.next().unwrap_or_default());
         tokens.fill(0);
         [&mut *targets, &mut *learned_rows, &mut *places].into_iter().for_each(|part| part.fill(NO_TARGET));
         ends.fill(0);
         self.learned = 0;
         firsts.iter_mut().enumerate().for_each(|(row, first)| *first = (row % context) as u32);
+        row_ends.iter_mut().zip(&*firsts).for_each(|(end, first)| *end = first + 1);
         let mut count = 0;
         for (text, offset) in batch.chunks_exact(context + 1).zip((0..).step_by(context)) {
             for sequence in flags::sequences(text) {
@@ -66,6 +67,7 @@ impl Inputs {
                 for position in sequence.clone() {
                     tokens[offset + position] = text[position] & TOKEN;
                     firsts[offset + position] = sequence.start as u32;
+                    row_ends[offset + position] = sequence.end as u32;
                     if flags::is_learned(text[position + 1]) {
                         (targets[self.learned], learned_rows[self.learned]) =
                             (text[position + 1], (offset + position) as u32);
@@ -127,6 +129,11 @@ impl Inputs {
         self.array.part(4 * Inputs::part(self.rows), self.rows)
     }
 
+    /// For each row, the position in its window after the last of its sequence.
+    pub(crate) fn ends(&self) -> View<'_> {
+        self.array.part(9 * Inputs::part(self.rows), self.rows)
+    }
+
     /// The first row of each sequence, and the row after its last. An end of 0 follows the last sequence.
     fn sequences(&self) -> [View<'_>; 2] {
         [5, 6].map(|index| self.array.part(index * Inputs::part(self.rows), self.rows + 1))
@@ -163,7 +170,7 @@ impl Embedding {
             Some(_) => shaders::POSITIONS,
             None => shaders::NO_POSITIONS,
         };
-        let kernel = self.of_slice("embed", &[file, shaders::EMBED], table);
+        let kernel = self.of_slice("embed", &[file, shaders::EMBED], table).with_weights(table.rows, 4);
         let positions = positions.into_iter().flat_map(|positions| [positions, inputs.firsts()]);
         let buffers: Vec<_> = [inputs.tokens(), table.rows, residual].into_iter().chain(positions).collect();
         let groups = in_a_row((self.rows() * self.width / 4).div_ceil(256));

@@ -3,16 +3,19 @@
 
 use driftless_shaders as shaders;
 
+use super::adapters::Diagonal;
 use super::attention::Attention;
 use super::{Kernel, View};
 
-/// The operation that is applied to a product's result.
+/// The operation that is applied to a product's result. Its matrices all have one number type, and its vectors are in f32.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Epilogue<'a> {
     /// `into` = scale x product.
     Replace { into: View<'a>, scale: f32 },
-    /// `into` += scale x product.
-    Add { into: View<'a>, scale: f32 },
+    /// `into` += product.
+    Add { into: View<'a> },
+    /// `into` = the product's diagonal blocks, one below the other.
+    Diagonal { into: View<'a>, blocks: Diagonal },
     /// `into` = product, and `sums` (columns) = the sums of b's columns.
     WithSums { into: View<'a>, sums: View<'a> },
     /// `into` = product, and `sums` (rows) = the sums of a's rows. a is transposed.
@@ -40,11 +43,33 @@ pub(crate) enum Epilogue<'a> {
 }
 
 impl<'a> Epilogue<'a> {
+    /// Its name in the tuner's file.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Epilogue::Replace { .. } => "replace",
+            Epilogue::Add { .. } => "add",
+            Epilogue::Diagonal { .. } => "diagonal",
+            Epilogue::WithSums { .. } => "sums",
+            Epilogue::WithRowSums { .. } => "row sums",
+            Epilogue::Bias { .. } => "bias",
+            Epilogue::Residual { .. } => "residual",
+            Epilogue::Relu { .. } => "ReLU",
+            Epilogue::ReluBackward { .. } => "ReLU backward",
+            Epilogue::Gelu { .. } => "GELU",
+            Epilogue::GeluBackward { .. } => "GELU backward",
+            Epilogue::Rotary { .. } => "RoPE",
+            Epilogue::SwiGlu { .. } => "SwiGLU",
+            Epilogue::SwiGluBackward { .. } => "SwiGLU backward",
+            Epilogue::Polynomial { .. } => "polynomial",
+        }
+    }
+
     /// The shader sources that are appended to the product's.
     pub(super) fn files(self) -> &'static [&'static str] {
         match self {
             Epilogue::Replace { .. } => &[shaders::EPILOGUE_REPLACE, shaders::NO_SUMS],
             Epilogue::Add { .. } => &[shaders::EPILOGUE_ADD, shaders::NO_SUMS],
+            Epilogue::Diagonal { .. } => &[shaders::EPILOGUE_DIAGONAL, shaders::ADAPTERS, shaders::NO_SUMS],
             Epilogue::WithSums { .. } | Epilogue::WithRowSums { .. } => {
                 &[shaders::EPILOGUE_REPLACE, shaders::COLUMN_SUMS]
             }
@@ -69,7 +94,9 @@ impl<'a> Epilogue<'a> {
     /// Its buffers, from binding 2 on.
     pub(super) fn buffers(self) -> Vec<View<'a>> {
         match self {
-            Epilogue::Replace { into, .. } | Epilogue::Add { into, .. } => vec![into],
+            Epilogue::Replace { into, .. } | Epilogue::Add { into } | Epilogue::Diagonal { into, .. } => {
+                vec![into]
+            }
             Epilogue::WithSums { into, sums } | Epilogue::WithRowSums { into, sums } => vec![into, sums],
             Epilogue::Bias { into, bias } | Epilogue::Relu { into, bias } => vec![into, bias],
             Epilogue::ReluBackward { active } => vec![active],
@@ -87,27 +114,17 @@ impl<'a> Epilogue<'a> {
 
     /// The kernel with the constants that this epilogue reads, and with how its activations are stored.
     pub(super) fn constants(self, kernel: Kernel) -> Kernel {
+        let kernel = kernel.with_stored("into", self.buffers()[0]);
         match self {
-            Epilogue::Replace { into, scale } => kernel.with_float("SCALE", scale).with_stored("into", into),
-            Epilogue::WithSums { into, .. } => {
-                kernel.with_float("SCALE", 1.0).with("SUMS", 1).with_stored("into", into)
-            }
-            Epilogue::WithRowSums { into, .. } => {
-                kernel.with_float("SCALE", 1.0).with("SUMS", 2).with_stored("into", into)
-            }
-            Epilogue::Bias { into, .. } => kernel.with_stored("into", into),
-            Epilogue::Gelu { expanded, active, .. } => {
-                kernel.with_stored("expanded", expanded).with_stored("active", active)
-            }
-            Epilogue::GeluBackward { expanded, .. }
-            | Epilogue::SwiGlu { expanded, .. }
-            | Epilogue::SwiGluBackward { expanded, .. } => kernel.with_stored("expanded", expanded),
-            Epilogue::Rotary { into, heads, .. } => heads.constants(kernel).with_stored("into", into),
+            Epilogue::Replace { scale, .. } => kernel.with_float("SCALE", scale),
+            Epilogue::Diagonal { blocks, .. } => blocks.constants(kernel),
+            Epilogue::WithSums { .. } => kernel.with_float("SCALE", 1.0).with("SUMS", 1),
+            Epilogue::WithRowSums { .. } => kernel.with_float("SCALE", 1.0).with("SUMS", 2),
+            Epilogue::Rotary { heads, .. } => heads.constants(kernel),
             Epilogue::Polynomial { coefficients: [first, second, third], .. } => {
                 kernel.with_float("FIRST", first).with_float("SECOND", second).with_float("THIRD", third)
             }
-            Epilogue::Add { scale, .. } => kernel.with_float("SCALE", scale),
-            Epilogue::Residual { .. } | Epilogue::Relu { .. } | Epilogue::ReluBackward { .. } => kernel,
+            _ => kernel,
         }
     }
 }

@@ -46,6 +46,14 @@ pub enum GpuError {
         /// What does not fit.
         reason: String,
     },
+    /// The GPU computes wrongly, or cannot go on with its number type. Trying the same again would not help.
+    #[error("{adapter} cannot be used, because {reason}")]
+    Failed {
+        /// The GPU's name.
+        adapter: String,
+        /// What it failed at.
+        reason: String,
+    },
     /// The GPU was lost or an operation on it failed. Its contents are gone.
     #[error("{adapter} stopped: {reason}")]
     Lost {

@@ -1,7 +1,7 @@
 //! Lays out the tensors of a GPT in GPU memory.
 
 use super::arrangement::Arrangement;
-use super::places::{BlockPlaces, Dense, Form, Places, Positions};
+use super::places::{BlockPlaces, Dense, Form, Places, Positions, padded};
 use crate::cpu::norm::EPSILON;
 use crate::model::GptShape;
 
@@ -15,7 +15,7 @@ pub(super) fn places(shape: &GptShape, window: usize, arrangement: &mut Arrangem
         .map(|block| [&block.qkv, &block.projection, &block.expand, &block.contract].map(&mut place))
         .collect();
     let positions = place(&layout.positions);
-    let tokens = arrangement.place(&layout.tokens, shape.vocabulary.next_multiple_of(4) * c);
+    let tokens = arrangement.place(&layout.tokens, padded(shape.vocabulary) * c);
     arrangement.end_of_matrices();
     let mut place = |range: &std::ops::Range<usize>| arrangement.place(range, range.len());
     let blocks = layout.blocks.iter().zip(matrices).map(|(block, [qkv, projection, expand, contract])| {
@@ -24,7 +24,7 @@ pub(super) fn places(shape: &GptShape, window: usize, arrangement: &mut Arrangem
             inputs,
             outputs,
             form: Form::Biased(place(bias)),
-            adapters: Vec::new(),
+            adapters: None,
         };
         BlockPlaces {
             qkv: dense(qkv, c, 3 * c, &block.qkv_bias),

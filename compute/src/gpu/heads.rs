@@ -76,11 +76,13 @@ impl Heads {
     ) -> Vec<Dispatch> {
         let Some(gains) = from.gains else { return Vec::new() };
         let of_gains = into.map(|into| {
-            let kernel = self.kernel("heads' gains", shaders::HEADS_GAINS);
+            let kernel =
+                self.kernel("heads' gains", shaders::HEADS_GAINS).with_stored("gradients", gradients);
             let buffers = [from.values, from.inverses, gradients, into];
             gpu.dispatch(&kernel, &buffers, [(self.attention.depth / 2) as u32, 1, 1])
         });
-        let kernel = self.kernel("heads backward", shaders::HEADS_BACKWARD);
+        let kernel =
+            self.kernel("heads backward", shaders::HEADS_BACKWARD).with_stored("gradients", gradients);
         let buffers = [from.values, gains, from.inverses, gradients];
         of_gains.into_iter().chain([gpu.dispatch(&kernel, &buffers, self.groups())]).collect()
     }

@@ -1,18 +1,12 @@
-//! Matrix products on the GPU: operand layouts and the choice of tile size.
+//! Matrix products on the GPU: their operands' layouts, and their dispatches.
 
 use driftless_shaders as shaders;
 
 use super::epilogue::Epilogue;
 use super::pairs::Pairs;
-use super::tiles::{TILINGS, Tile, Tiling};
+use super::tiles::{Tile, Tiling};
+use super::tuner::Job;
 use super::{Dispatch, Gpu, Kernel, View};
-
-/// A split depth gives at most this many workgroups, which fill the largest GPUs. It also bounds the partial sums to 16 MiB.
-const ENOUGH_WORKGROUPS: usize = 256;
-/// The least depth of each part.
-const MIN_DEPTH: usize = 256;
-/// A product with a dimension below this, such as one with a LoRA matrix, stays in f32.
-const THIN: usize = 64;
 
 /// The sizes of a product (rows, columns) = a b, and how its operands are stored. What lies along a stored row has to be a
 /// multiple of four.
@@ -29,9 +23,7 @@ pub(crate) struct Product {
     pub batch: usize,
     /// Which columns are paired. This requires a transposed b.
     pub pairs: Pairs,
-    /// If a is some columns of a wider matrix: the first of them, and the length of that matrix's rows.
-    pub a_within: Option<[usize; 2]>,
-    /// Whether the result is known to be symmetric, so that half of it is copied. The epilogue must store one matrix in f32.
+    /// Whether the result is known to be symmetric, so that half of it is copied. The epilogue must store one matrix.
     pub is_symmetric: bool,
 }
 
@@ -46,7 +38,6 @@ impl Product {
             b_transposed: false,
             batch: 1,
             pairs: Pairs::NONE,
-            a_within: None,
             is_symmetric: false,
         }
     }
@@ -66,165 +57,153 @@ impl Product {
         Product { pairs, ..self }
     }
 
-    /// With a stored from column `first` on, in rows of `stride` values.
-    pub(crate) fn a_within(self, first: usize, stride: usize) -> Product {
-        Product { a_within: Some([first, stride]), ..self }
-    }
-
-    /// Workgroups with tiles of this side.
-    fn tiles(&self, side: usize) -> usize {
-        self.rows.div_ceil(side) * self.columns.div_ceil(side) * self.batch
-    }
-
-    /// The tile size to use without tuning. Larger tiles read less memory, and pay off if there are enough of them to
-    /// fill all compute units.
-    fn side(&self) -> usize {
-        [128, 64].into_iter().find(|side| self.tiles(*side) >= 64).unwrap_or(32)
-    }
-
-    /// The number of equal parts that the depth is split into.
-    fn splits(&self, gpu: &Gpu, tiling: Tiling) -> usize {
-        if !tiling.is_split || self.batch > 1 || self.is_symmetric {
-            return 1;
-        }
-        let most = (ENOUGH_WORKGROUPS / self.tiles(tiling.tile.side(gpu))).min(self.depth / MIN_DEPTH);
-        (2..=most).rfind(|splits| self.depth.is_multiple_of(4 * splits)).unwrap_or(1)
-    }
-
-    /// The tilings that are worth timing.
-    pub(super) fn candidates(&self, gpu: &Gpu) -> impl Iterator<Item = Tiling> {
-        let is_cooperative = gpu.cooperative.is_some() && self.rows.min(self.columns).min(self.depth) >= THIN;
-        let possible =
-            TILINGS.into_iter().filter(move |tiling| is_cooperative || tiling.tile != Tile::Cooperative);
-        possible.filter(|tiling| !tiling.is_split || self.splits(gpu, *tiling) > 1)
-    }
-
-    /// The rows and columns of a as it is stored.
-    fn stored_a(&self) -> [usize; 2] {
-        if self.a_transposed { [self.depth, self.rows] } else { [self.rows, self.depth] }
-    }
-
-    /// Adds the constants of the result, and of its epilogue.
-    fn result(&self, kernel: Kernel, epilogue: Epilogue<'_>) -> Kernel {
-        epilogue
-            .constants(kernel)
-            .with("M", self.rows)
-            .with("N", self.columns)
-            .with("SUMMED", self.summed(epilogue) / 4)
-    }
-
-    /// The number of column sums that an epilogue stores.
-    fn summed(&self, epilogue: Epilogue<'_>) -> usize {
-        match epilogue {
-            Epilogue::WithSums { .. } => self.columns,
-            Epilogue::WithRowSums { .. } => self.rows,
-            _ => 0,
-        }
-    }
-
-    /// Adds the constants of the operands.
-    fn operands(&self, kernel: Kernel, splits: usize) -> Kernel {
-        let [a_rows, a_columns] = self.stored_a();
-        let [a_first, a_stride] = self.a_within.unwrap_or([0, a_columns]);
-        let [b_rows, b_stride] =
-            if self.b_transposed { [self.columns, self.depth] } else { [self.depth, self.columns] };
-        for along in [a_first, a_columns, a_stride, b_stride, self.columns] {
-            debug_assert!(along.is_multiple_of(4), "{self:?}");
-        }
-        debug_assert!(self.b_transposed || self.pairs == Pairs::NONE, "{self:?}");
-        let operand = |kernel: Kernel, name: &str, is_deep: bool, rows: usize, stride: usize| {
-            let step = if is_deep && splits > 1 { self.depth } else { rows * stride } / splits;
-            kernel
-                .with(&format!("{name}_DEEP"), is_deep.into())
-                .with(&format!("{name}_VECTORS"), stride / 4)
-                .with(&format!("{name}_STEP"), step / 4)
-                .with(&format!("{name}_LAST"), self.batch * rows * stride / 4 - 1)
-        };
-        let kernel = operand(kernel, "A", !self.a_transposed, a_rows, a_stride);
-        operand(kernel, "B", self.b_transposed, b_rows, b_stride)
-            .with("A_FIRST", a_first / 4)
-            .with("PAIRED", self.pairs.end)
-            .with("SPAN", self.pairs.span)
-            .with("K", self.depth / splits)
-            .with("SYMMETRIC", self.is_symmetric.into())
-    }
-
-    /// The dispatch that makes this product of `a` and `b`.
+    /// The dispatch that makes this product of `a` and `b`. b may have any number type.
     pub(crate) fn dispatch(&self, gpu: &Gpu, a: View<'_>, b: View<'_>, epilogue: Epilogue<'_>) -> Dispatch {
-        let of = |tiling| self.dispatch_with(gpu, tiling, a, b, epilogue);
-        of(gpu.tiling(self, of).unwrap_or_else(|| Tiling::whole(Tile::Floats(self.side()))))
+        self.dispatch_plus(gpu, [a, b], None, epilogue)
     }
 
-    /// Makes the product of `a` and `b` with a given tiling.
-    pub(super) fn dispatch_with(
+    /// As [`Product::dispatch`], with a thin product that is added before the epilogue.
+    pub(super) fn dispatch_plus(
         &self,
         gpu: &Gpu,
-        tiling: Tiling,
-        a: View<'_>,
-        b: View<'_>,
+        operands: [View<'_>; 2],
+        thin: Option<Thin<'_>>,
         epilogue: Epilogue<'_>,
     ) -> Dispatch {
-        let (size, splits) = (self.rows * self.columns, self.splits(gpu, tiling));
-        let tiles = |epilogue| self.dispatch_tiles(gpu, tiling.tile, splits, [a, b], epilogue);
-        if self.is_symmetric {
-            let (mirror, across) = (
-                Kernel::new("mirror", &[shaders::MIRROR]).with("N", self.rows),
-                self.rows.div_ceil(64) as u32,
-            );
-            return tiles(epilogue).followed_by(gpu.dispatch(
-                &mirror,
-                &epilogue.buffers()[..1],
-                [across, across, self.batch as u32],
-            ));
+        gpu.tuned(&Multiplication { product: *self, operands, thin, epilogue })
+    }
+}
+
+/// A second product of the same rows and columns, whose operands have the number type of the first one's a.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Thin<'a> {
+    /// a is (rows, depth).
+    pub operands: [View<'a>; 2],
+    /// A multiple of four.
+    pub depth: usize,
+    /// b is stored (columns, depth).
+    pub b_transposed: bool,
+}
+
+/// A product with its arrays.
+pub(super) struct Multiplication<'a> {
+    pub product: Product,
+    pub operands: [View<'a>; 2],
+    pub thin: Option<Thin<'a>>,
+    pub epilogue: Epilogue<'a>,
+}
+
+impl Job for Multiplication<'_> {
+    type Variant = Tiling;
+
+    /// SwiGLU of two sums of 2^17 such products still fits f16.
+    const AMPLITUDE: f32 = 0.25;
+
+    fn name(&self) -> String {
+        let Product { rows, columns, depth, a_transposed, b_transposed, batch, pairs, is_symmetric } =
+            self.product;
+        let [a, b] = [a_transposed, b_transposed].map(|is_transposed| if is_transposed { "t" } else { "" });
+        let (thin, half) =
+            (self.thin.map_or(0, |thin| thin.depth), if is_symmetric { ", symmetric" } else { "" });
+        let (paired, epilogue) = (pairs.end, self.epilogue.name());
+        format!("{batch} x {rows}{a} x {columns}{b} x ({depth} + {thin}), {paired} paired{half}, {epilogue}")
+    }
+
+    fn buffers(&self) -> Vec<View<'_>> {
+        let thin = self.thin.into_iter().flat_map(|thin| thin.operands);
+        self.operands.into_iter().chain(self.epilogue.buffers()).chain(thin).collect()
+    }
+
+    fn variants(&self, gpu: &Gpu) -> Vec<Tiling> {
+        self.product.tilings(gpu, self.operands[0].array.is_f16())
+    }
+
+    fn dispatch(&self, gpu: &Gpu, Tiling { tile, splits }: Tiling, buffers: &[View<'_>]) -> Dispatch {
+        let Product { rows, columns, depth, batch, is_symmetric, .. } = self.product;
+        let (results, thin) = buffers[2..].split_at(self.epilogue.buffers().len());
+        // A kernel binds the thin operands even if it does not read them.
+        let thin = if thin.is_empty() { &[buffers[0]; 2] } else { thin };
+        let chunk = depth.div_ceil(splits).next_multiple_of(tile.size()[2]);
+        let tiles = |epilogue, results: &[View<'_>]| {
+            self.dispatch_tiles(gpu, tile, chunk, epilogue, &[&buffers[..2], results, thin].concat())
+        };
+        if is_symmetric {
+            let mirror =
+                Kernel::new("mirror", &[shaders::MIRROR]).with("N", rows).with_stored("into", results[0]);
+            let groups = [rows.div_ceil(64), rows.div_ceil(64), batch].map(|count| count as u32);
+            return tiles(self.epilogue, results).followed_by(gpu.dispatch(&mirror, &results[..1], groups));
         }
+        let (size, splits) = (rows * columns, depth.div_ceil(chunk));
         if splits == 1 {
-            return tiles(epilogue);
+            return tiles(self.epilogue, results);
         }
-        let partials = gpu.partial_sums([splits * size, splits * self.summed(epilogue)]);
+        let partials = gpu.partial_sums([splits * size, splits * self.summed()]);
         let [into, sums] = [partials[0].all(), partials[1].all()];
-        let partial = match epilogue {
+        let partial = match self.epilogue {
             Epilogue::WithSums { .. } => Epilogue::WithSums { into, sums },
             Epilogue::WithRowSums { .. } => Epilogue::WithRowSums { into, sums },
             _ => Epilogue::Replace { into, scale: 1.0 },
         };
-        let add = Kernel::new("add_partials", &[&[shaders::ADD_PARTIALS], epilogue.files()].concat());
-        let (add, buffers) = (
-            self.result(add, epilogue).with("SPLITS", splits),
-            [vec![into, sums], epilogue.buffers()].concat(),
-        );
-        let add = gpu.dispatch(&add, &buffers, [(size / 4).div_ceil(256) as u32, 1, 1]);
-        self.dispatch_tiles(gpu, tiling.tile, splits, [a, b], partial).followed_by(add)
+        let add =
+            self.result("add_partials", self.epilogue).and(shaders::ADD_PARTIALS).with("SPLITS", splits);
+        let add =
+            gpu.dispatch(&add, &[&[into, sums], results].concat(), [(size / 4).div_ceil(256) as u32, 1, 1]);
+        tiles(partial, &partial.buffers()).followed_by(add)
+    }
+}
+
+impl Multiplication<'_> {
+    /// The number of column sums that the epilogue stores.
+    fn summed(&self) -> usize {
+        match self.epilogue {
+            Epilogue::WithSums { .. } => self.product.columns,
+            Epilogue::WithRowSums { .. } => self.product.rows,
+            _ => 0,
+        }
     }
 
+    /// The part of a kernel that stores the result.
+    fn result(&self, name: &'static str, epilogue: Epilogue<'_>) -> Kernel {
+        epilogue
+            .constants(Kernel::new(name, epilogue.files()))
+            .with("M", self.product.rows)
+            .with("N", self.product.columns)
+            .with("SUMMED", self.summed() / 4)
+    }
+
+    /// Each workgroup takes a `chunk` of the depth.
     fn dispatch_tiles(
         &self,
         gpu: &Gpu,
         tile: Tile,
-        splits: usize,
-        [a, b]: [View<'_>; 2],
+        chunk: usize,
         epilogue: Epilogue<'_>,
+        buffers: &[View<'_>],
     ) -> Dispatch {
-        let (side, kernel) =
-            (tile.side(gpu), Kernel::new(tile.name(), &[&[shaders::PRODUCT], epilogue.files()].concat()));
+        let Product { rows, columns, depth, a_transposed, b_transposed, batch, pairs, is_symmetric } =
+            self.product;
+        debug_assert!(b_transposed || pairs == Pairs::NONE, "{:?}", self.product);
         let kernel = self
-            .operands(self.result(kernel, epilogue), splits)
-            .with_stored("a", a)
-            .with_stored("b", b)
-            .with("SIDE", side);
-        let kernel = match gpu.cooperative.filter(|_| tile == Tile::Cooperative) {
-            Some(cooperative) => cooperative.complete(kernel),
-            None => Kernel::new(kernel.name, &[&kernel.source, shaders::MATMUL]),
-        };
-        let groups = [self.columns.div_ceil(side), self.rows.div_ceil(side), self.batch * splits];
-        let columns =
-            if self.is_symmetric { self.columns.midpoint(side).min(self.columns) } else { self.columns };
-        let flops = 2.0 * (self.batch * self.rows * columns) as f64 * self.depth as f64;
-        gpu.dispatch_in_parts(
-            &kernel,
-            &[vec![a, b], epilogue.buffers()].concat(),
-            groups.map(|count| count as u32),
-            flops,
-        )
+            .result(tile.name(), epilogue)
+            .and(shaders::PRODUCT)
+            .with_stored("a", buffers[0])
+            .with_weights(buffers[1], tile.fetched())
+            .with_stored("thin", buffers[0])
+            .with("THIN", self.thin.map_or(0, |thin| thin.depth))
+            .with("THIN_DEEP", self.thin.is_some_and(|thin| thin.b_transposed).into())
+            .with("THIN_BINDING", buffers.len() - 2)
+            .with("A_DEEP", (!a_transposed).into())
+            .with("B_DEEP", b_transposed.into())
+            .with("PAIRED", pairs.end)
+            .with("SPAN", pairs.span)
+            .with("K", depth)
+            .with("CHUNK", chunk)
+            .with("SYMMETRIC", is_symmetric.into());
+        let [down, across, _] = tile.size();
+        let groups = [columns.div_ceil(across), rows.div_ceil(down), batch * depth.div_ceil(chunk)];
+        let computed = if is_symmetric { columns.midpoint(across).min(columns) } else { columns };
+        let flops = 2.0 * (batch * rows * computed) as f64 * depth as f64;
+        gpu.dispatch_in_parts(&tile.complete(gpu, kernel), buffers, groups.map(|count| count as u32), flops)
     }
 }
 

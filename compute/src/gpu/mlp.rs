@@ -55,10 +55,11 @@ impl PassBuilder<'_> {
         let nats = gpu.array("nats", rows.count);
         let forward = (0..layers.len()).map(|layer| self.forward(&values, layer)).collect();
         if self.keep == Keep::Latest {
-            return Passes { forward, score: Vec::new(), backward: Vec::new(), nats };
+            return Passes { prepare: Vec::new(), forward, score: Vec::new(), backward: Vec::new(), nats };
         }
         let slice = rows.classes.next_multiple_of(4);
-        let cross_entropy = CrossEntropy { rows: rows.count, vocabulary: rows.classes, slice };
+        let cross_entropy =
+            CrossEntropy { rows: rows.count, vocabulary: rows.classes, columns: slice, slice };
         let (logits, labels) = (rows.logits.all(), rows.labels.all());
         let mut backward = vec![cross_entropy.dispatch(gpu, logits, labels, nats.all(), self.numbers, true)];
         for layer in (0..layers.len()).rev() {
@@ -68,7 +69,7 @@ impl PassBuilder<'_> {
             }
         }
         // Without a gradient, `Rows::score` computes the loss from the logits.
-        Passes { forward, score: Vec::new(), backward, nats }
+        Passes { prepare: Vec::new(), forward, score: Vec::new(), backward, nats }
     }
 
     /// A layer's forward pass.

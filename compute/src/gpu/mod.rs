@@ -4,7 +4,7 @@
 //! groups are created once, and a step replays a list of [`Dispatch`]es. Losses and norms stay on the GPU until they
 //! are requested, so a step needs no readback.
 //!
-//! Two runs on one GPU with the same tilings (`tiles.rs`) give the same bits, because sums have a fixed order and
+//! Two runs on one GPU with the same variants of the kernels (`tuner.rs`) give the same bits, because sums have a fixed order and
 //! there are no float atomics. Other GPUs may round differently, so no replicated value may be computed here.
 
 mod adapter;
@@ -26,26 +26,28 @@ mod gpt;
 mod heads;
 mod kernel;
 mod lanes;
+mod loss_scale;
 mod matmul;
 mod mlp;
 mod muon;
 mod norm;
-mod packed;
 mod pairs;
 mod parts;
 mod passes;
 mod perturbation;
+mod pipelines;
 mod places;
 mod samples;
+mod speed;
 mod submission;
 mod tiles;
 mod token_rows;
 mod transfers;
+mod tuner;
 mod update;
 
 pub use adapter::{Adapter, AdapterChoice, DetectedGpu, detect_gpus};
 pub(crate) use array::Array;
-pub use cooperative::{allow_cooperative_matrices, is_allowed as cooperative_matrices_are_allowed};
 pub(crate) use device::Gpu;
 pub use engine::{GpuEngine, GpuMemory, GpuOptions, GpuStage, SharedBudget};
 pub use error::GpuError;

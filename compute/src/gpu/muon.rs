@@ -16,6 +16,9 @@ use crate::optimizer::muon::{Block, COEFFICIENTS, iterations};
 /// The most values that are orthogonalised together, unless one tensor has more. It bounds the scratch space.
 const AT_ONCE: usize = 1 << 26;
 
+/// The norm of a matrix that is being orthogonalised. With a norm of 1, its values would be too small for f16.
+const NORM: f32 = 256.0;
+
 /// Matrices of one shape that lie in one binding.
 struct Group {
     rows: usize,
@@ -50,9 +53,10 @@ pub(super) fn dispatches(
     arrays: [&Array; 3],
 ) -> Vec<Dispatch> {
     let groups = groups(blocks, arrangement, arrays[0], gpu.most_bound().min(AT_ONCE));
-    let array = |name, each: &dyn Fn(&Group) -> usize| {
-        gpu.array(name, groups.iter().map(|group| group.places.len() * each(group)).max().unwrap_or(0))
+    let len = |each: &dyn Fn(&Group) -> usize| {
+        groups.iter().map(|group| group.places.len() * each(group)).max().unwrap_or(0)
     };
+    let array = |name, each: &dyn Fn(&Group) -> usize| gpu.operands(name, len(each));
     let scratch = Scratch {
         x: array("Muon's matrices", &|group| group.rows * group.columns),
         next: array("Muon's next matrices", &|group| group.rows * group.columns),
@@ -63,7 +67,7 @@ pub(super) fn dispatches(
                 if group.iterations(gpu)[0] > 1 { group.side().pow(2) } else { 0 }
             })
         }),
-        squares: array("Muon's norms", &Group::shares),
+        squares: gpu.array("Muon's norms", len(&Group::shares)),
     };
     groups.iter().flat_map(|group| group.dispatches(gpu, &scratch, outcomes, momentum_of, arrays)).collect()
 }
@@ -100,15 +104,20 @@ impl Group {
     }
 
     fn iterations(&self, gpu: &Gpu) -> &'static [usize] {
-        iterations(self.rows, self.columns, gpu.cooperative.is_some())
+        iterations(self.rows, self.columns, gpu.f16)
     }
 
+    /// The workgroups that share a matrix in the kernels around the iterations.
     fn shares(&self) -> usize {
-        (self.rows * self.columns / 4).div_ceil(256)
+        (self.rows * self.columns / 4).div_ceil(1024).min(256)
     }
 
     fn sized(&self, kernel: Kernel) -> Kernel {
-        kernel.with("ROWS", self.rows).with("VECTORS", self.columns / 4)
+        kernel
+            .and(shaders::MUON)
+            .with("ROWS", self.rows)
+            .with("VECTORS", self.columns / 4)
+            .with("SHARES", self.shares())
     }
 
     fn dispatches(
@@ -126,17 +135,17 @@ impl Group {
         gpu.write(&places, 0, &self.places);
         let each = [self.shares() as u32, self.places.len() as u32, 1];
         let summing = |name, file| {
-            self.sized(lanes::kernel(gpu, name, 256, &[SUMS, file])).with("SHARES", self.shares())
+            self.sized(lanes::kernel(gpu, name, 256, &[SUMS, file])).with_float("MOMENTUM", momentum_of)
         };
-        let begin = summing("muon_begin", shaders::MUON_BEGIN).with_float("MOMENTUM", momentum_of);
-        let scale = summing("muon_scale", shaders::MUON_SCALE);
-        let end = Kernel::new("muon_end", &[NUMBERS, shaders::MUON_END]);
-        let end = self.sized(end).with_float("LENGTH", (self.rows.max(self.columns) as f32).sqrt());
-        let begin_buffers = [places.all(), gradients, momentum, outcomes.outcomes(), x.all(), squares.all()];
-        let mut dispatches = vec![
-            gpu.dispatch(&begin, &begin_buffers, each),
-            gpu.dispatch(&scale, &[squares.all(), x.all()], each),
-        ];
+        let begin = summing("muon_begin", shaders::MUON_BEGIN);
+        let scale = summing("muon_scale", shaders::MUON_SCALE)
+            .with_float("NORM", NORM)
+            .with_stored("matrices", x.all());
+        let end = Kernel::new("muon_end", &[NUMBERS, shaders::MUON_END]).with_stored("matrices", x.all());
+        let end = self.sized(end).with_float("LENGTH", (self.rows.max(self.columns) as f32).sqrt() / NORM);
+        let buffers = [places.all(), gradients, momentum, outcomes.outcomes(), squares.all(), x.all()];
+        let mut dispatches =
+            vec![gpu.dispatch(&begin, &buffers[..5], each), gpu.dispatch(&scale, &buffers, each)];
         let (mut x, mut next) = (x, next);
         for count in self.iterations(gpu) {
             dispatches.extend(self.iterate(gpu, scratch, *count, x, next));
@@ -163,7 +172,8 @@ impl Group {
         };
         let of_itself =
             if tall { symmetric(self.rows).a_transposed() } else { symmetric(self.columns).b_transposed() };
-        let mut all = vec![multiply(of_itself, x, x, square), polynomial(total)];
+        let unscaled = Epilogue::Replace { into: square.all(), scale: 1.0 / (NORM * NORM) };
+        let mut all = vec![of_itself.dispatch(gpu, x.all(), x.all(), unscaled), polynomial(total)];
         let (mut applied, mut total, mut free) = (total, total, free);
         for _ in 1..count {
             all.push(multiply(symmetric(side), square, applied, free));

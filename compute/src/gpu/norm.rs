@@ -27,6 +27,8 @@ pub(crate) struct Backward<'a> {
     /// The gradient of x is added to it, or replaces it where this norm is the `first`.
     pub running: View<'a>,
     pub first: bool,
+    /// Gets a copy of `running`, in the number type of `out_gradient`.
+    pub operand: View<'a>,
     /// [`Norm::shares`] values, for [`Norm::gradients`].
     pub shares: View<'a>,
 }
@@ -85,13 +87,14 @@ impl Norm {
 
     /// The backward pass but for the gradients of the parameters.
     pub(crate) fn backward(&self, gpu: &Gpu, views: Backward<'_>) -> Dispatch {
-        let Backward { x, moments, gain_bias, out_gradient, running, first, shares } = views;
+        let Backward { x, moments, gain_bias, out_gradient, running, first, operand, shares } = views;
         let kernel = self
             .kernel(gpu, "norm_backward", shaders::NORM_BACKWARD)
             .with("STEPS", self.steps())
-            .with("FIRST", first.into());
+            .with("FIRST", first.into())
+            .with_stored("out", out_gradient);
         let groups = [self.groups() as u32, 1, 1];
-        gpu.dispatch(&kernel, &[x, moments, gain_bias, out_gradient, running, shares], groups)
+        gpu.dispatch(&kernel, &[x, moments, gain_bias, out_gradient, running, shares, operand], groups)
     }
 
     /// The gradients of the parameters of `norms` norms, whose `shares` lie one behind the other, `stride` values apart.
@@ -158,6 +161,7 @@ mod tests {
                 out_gradient: out_gradient_there.all(),
                 running: running_there.all(),
                 first,
+                operand: out_there.all(),
                 shares: shares.part(at * sizes.shares(), sizes.shares()),
             };
             gpu().run([&sizes.backward(gpu(), views(false, 0))]);
@@ -185,8 +189,8 @@ mod tests {
             let sizes = Norm { rows, width, centred: false, epsilon };
             let there = [&x, &gain, &out_gradient, &running].map(|values| array(values));
             let [x_there, gain_there, out_gradient_there, running_there] = &there;
-            let [out_there, moments, shares, gradient_there] =
-                [n, 2 * rows, sizes.shares(), width].map(|len| array(&vec![f32::NAN; len]));
+            let [out_there, operand, moments, shares, gradient_there] =
+                [n, n, 2 * rows, sizes.shares(), width].map(|len| array(&vec![f32::NAN; len]));
             let views = Backward {
                 x: x_there.all(),
                 moments: moments.all(),
@@ -194,6 +198,7 @@ mod tests {
                 out_gradient: out_gradient_there.all(),
                 running: running_there.all(),
                 first: false,
+                operand: operand.all(),
                 shares: shares.all(),
             };
             gpu().run(&[
@@ -206,6 +211,7 @@ mod tests {
             rms_norm_backward(&x, &inverse, &gain, &out_gradient, &mut running, &mut gradient);
             assert_close(&values(&out_there, n), &out, TOLERANCE, "RMS norm");
             assert_close(&values(running_there, n), &running, TOLERANCE, "RMS norm backward");
+            assert_eq!(values(&operand, n), values(running_there, n));
             let tolerance = TOLERANCE * (rows as f32).sqrt();
             assert_close(&values(&gradient_there, width), &gradient, tolerance, "gain");
         }

@@ -6,17 +6,18 @@
 //! part, and 2L before the head.
 
 mod block;
+mod dense;
 mod head;
 mod values;
 
 use super::adapters::Base;
-use super::arrangement::Place;
 use super::attention::Attention;
 use super::embedding::{Embedding, Inputs, Slice};
+use super::kernel::in_a_row;
 use super::norm::{Backward, Norm};
 use super::places::{Places, Positions};
 use super::token_rows::TokenRows;
-use super::{Array, Dispatch, Gpu, View};
+use super::{Array, Dispatch, Gpu, Kernel, View};
 use std::ops::Range;
 use values::{StageValues, Values};
 
@@ -33,6 +34,8 @@ pub(super) enum Keep {
 
 /// A model's passes over a number of sequences.
 pub(super) struct Passes {
+    /// Derives the products' operands from the parameters. It has to run after those have changed.
+    pub prepare: Vec<Dispatch>,
     /// From the inputs to the last norm.
     pub forward: Vec<Dispatch>,
     /// Computes each row's loss, after `forward`.
@@ -70,17 +73,42 @@ impl PassBuilder<'_> {
         };
         let mut forward = Vec::new();
         for tokens in self.slices() {
-            let added = self.token_rows().map(|rows| rows.places.embedding);
-            let slice = self.table(self.places.tokens, added, tokens, &mut forward);
+            let place = self.places.tokens.rows(&tokens, self.places.width);
+            let slice = Slice {
+                tokens,
+                rows: self.base.map_or_else(|| place.of(self.trained), |base| base.matrix(place)),
+            };
             forward.push(self.embedding().forward(self.gpu, self.inputs, &slice, positions, residual));
         }
+        forward.extend(
+            self.token_rows().map(|rows| rows.embed(self.gpu, self.inputs.tokens(), self.trained, residual)),
+        );
         forward.push(self.norm_forward(&values, 0));
         for layer in 0..self.layers() {
             forward.extend(self.block_forward(&values, layer));
         }
         let score = self.head(&values, false);
         let backward = if self.keep == Keep::Latest { Vec::new() } else { self.backward(&values) };
-        Passes { forward, score, backward, nats: values.nats }
+        Passes { prepare: self.prepare(&values), forward, score, backward, nats: values.nats }
+    }
+
+    fn prepare(&self, values: &Values) -> Vec<Dispatch> {
+        let narrow = |part: Range<usize>| {
+            let [source, into] =
+                [self.trained, &values.weights].map(|array| array.part(part.start, part.len()));
+            let kernel = Kernel::new("narrow weights", &[driftless_shaders::NARROW])
+                .with("VECTORS", part.len() / 4)
+                .with_stored("into", into);
+            self.gpu.dispatch(&kernel, &[source, into], in_a_row((part.len() / 4).div_ceil(256)))
+        };
+        let narrowed =
+            self.gpu.bindable(self.trained, 0..self.trained.len()).filter(|_| values.weights.is_f16());
+        let spread = self.places.blocks.iter().flat_map(|block| block.products()).filter_map(|dense| {
+            let (place, into) =
+                (dense.adapters?, values.adapters.get(&dense.weights.offset)?.spread.as_ref()?);
+            Some(place.blocks.spread(self.gpu, place.b.of(self.trained), into.all()))
+        });
+        narrowed.map(narrow).chain(spread).collect()
     }
 
     fn backward(&self, values: &Values) -> Vec<Dispatch> {
@@ -105,25 +133,6 @@ impl PassBuilder<'_> {
     /// The token rows that are trained beside LoRA adapters.
     fn token_rows(&self) -> Option<&TokenRows> {
         self.base?.token_rows.as_ref()
-    }
-
-    /// A slice of a token table. A frozen one is first widened, and the trained rows at `added` are merged in, by
-    /// dispatches that are appended to `before`.
-    fn table(
-        &self,
-        table: Place,
-        added: Option<Place>,
-        tokens: Range<usize>,
-        before: &mut Vec<Dispatch>,
-    ) -> Slice<'_> {
-        let place = table.rows(&tokens, self.places.width);
-        let Some(base) = self.base else { return Slice { rows: place.of(self.trained), tokens } };
-        let (widen, rows) = base.widen(self.gpu, place);
-        let slice = Slice { rows, tokens };
-        before.push(widen);
-        let trained = self.token_rows().zip(added);
-        before.extend(trained.map(|(rows, added)| rows.merge(self.gpu, added.of(self.trained), &slice)));
-        slice
     }
 
     /// The array with the model's vectors and its position table.
@@ -183,6 +192,7 @@ impl PassBuilder<'_> {
             out_gradient: values.narrow.all(),
             running: values.running.all(),
             first: stage == 2 * self.layers(),
+            operand: values.running_operand.all(),
             shares: values.shares.part(stage * norm.shares(), norm.shares()),
         };
         norm.backward(self.gpu, views)

@@ -9,8 +9,13 @@ use super::{Array, Gpu, decoder, gpt, mlp};
 use crate::model::{Family, MlpShape, Rope, Shape, TrainedShape};
 use std::ops::Range;
 
-/// The most values in a slice of a token table, which LoRA has to widen at once: 256 MiB.
+/// The most values in a slice of a token table. The host holds a copy of a frozen one while it is uploaded.
 const SLICE: usize = 1 << 26;
+
+/// The rows of a token table. Rows of zeros are added, so that each row of logits begins a cache line.
+pub(super) fn padded(vocabulary: usize) -> usize {
+    vocabulary.next_multiple_of(64)
+}
 
 /// How a matrix of weights is stored.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +34,16 @@ pub(super) struct Dense {
     pub outputs: usize,
     pub form: Form,
     /// Its LoRA adapters, if it is frozen.
-    pub adapters: Vec<AdapterPlace>,
+    pub adapters: Option<AdapterPlace>,
+}
+
+impl Dense {
+    pub(super) fn bias(&self) -> Option<Place> {
+        match self.form {
+            Form::Biased(bias) => Some(bias),
+            Form::Transposed { bias, .. } => bias,
+        }
+    }
 }
 
 /// The matrices of a block.
@@ -89,7 +103,7 @@ pub(super) struct Places {
     /// (V, C)
     pub tokens: Place,
     pub positions: Positions,
-    /// (V, C): that of `tokens` where they are tied. Rows of zeros make V a multiple of four: the head reads whole vectors.
+    /// (V, C): that of `tokens` where they are tied. V is [`padded`].
     pub head: Place,
     pub blocks: Vec<BlockPlaces>,
     /// The gain and, for layer norm, the bias of each stage's norm, stored consecutively.
@@ -117,7 +131,7 @@ impl Model {
             };
             let mut of_base = Arrangement::default();
             let mut places = arrange(&mut of_base);
-            adapters::place(&shape, &mut places, arrangement);
+            adapters::place(&shape, adapters.rank, &mut places, arrangement);
             let token_rows = trained.token_layout().map(|layout| TokenPlaces::new(&layout, arrangement));
             arrangement.end_of_matrices();
             let base = BasePlaces { arrangement: of_base, adapters, token_rows };
@@ -155,7 +169,7 @@ impl Places {
 
     /// The padded size of the vocabulary.
     pub(super) fn columns(&self) -> usize {
-        self.vocabulary.next_multiple_of(4)
+        padded(self.vocabulary)
     }
 
     /// How many vocabulary rows are bound at once. Some drivers bind at most 128 MiB, which is less than GPT-2's
@@ -182,9 +196,9 @@ impl Places {
 /// padded to fit.
 pub(super) fn obstacle(shape: &Shape) -> Option<&'static str> {
     let language = shape.language()?;
-    let (depth, width, hidden) = match &language.family {
-        Family::Gpt(shape) => (shape.head_width(), shape.width, 0),
-        Family::Decoder(shape) => (shape.head_width, shape.width, shape.hidden),
+    let (depth, hidden) = match &language.family {
+        Family::Gpt(shape) => (shape.head_width(), 0),
+        Family::Decoder(shape) => (shape.head_width, shape.hidden),
     };
     if !depth.is_multiple_of(4) || depth > 256 {
         return Some("the head size must be a multiple of 4 and at most 256");
@@ -192,13 +206,8 @@ pub(super) fn obstacle(shape: &Shape) -> Option<&'static str> {
     if matches!(&language.family, Family::Decoder(shape) if !shape.rope.channels(depth).is_multiple_of(4)) {
         return Some("the number of rotated channels must be a multiple of 4");
     }
-    if !hidden.is_multiple_of(4) {
-        return Some("the feed-forward width must be a multiple of 4");
+    if !hidden.is_multiple_of(4) || !language.family.width().is_multiple_of(4) {
+        return Some("the width and the feed-forward width must be multiples of 4");
     }
-    let adapters = language.adapters?;
-    let begins_anywhere = |rows: usize| !(rows * width).is_multiple_of(Array::ALIGNMENT);
-    if matches!(language.family, Family::Decoder(_)) && (begins_anywhere(depth) || begins_anywhere(hidden)) {
-        return Some("with LoRA, the model's width must be a multiple of 16");
-    }
-    (!adapters.rank.is_multiple_of(4)).then_some("the LoRA rank must be a multiple of 4")
+    (!language.adapters?.rank.is_multiple_of(4)).then_some("the LoRA rank must be a multiple of 4")
 }

@@ -2,12 +2,9 @@
 
 use driftless_shaders as shaders;
 
-use super::{Array, Gpu, Kernel, View};
+use super::{Array, Gpu, GpuError, Kernel, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-
-/// The floating-point operations per submission: a fifth of a second on the slowest useful GPU.
-pub(super) const MOST_FLOPS: f64 = 1e11;
 
 /// A kernel with its buffers, ready to be recorded any number of times.
 #[derive(Debug)]
@@ -27,6 +24,13 @@ impl Dispatch {
         self.parts.extend(next.parts);
         self
     }
+
+    /// With a measured time in the place of the estimate.
+    pub(super) fn taking(mut self, seconds: f64) -> Dispatch {
+        let estimated: f64 = self.parts.iter().map(|part| part.seconds).sum();
+        self.parts.iter_mut().for_each(|part| part.seconds *= seconds / estimated);
+        self
+    }
 }
 
 /// A box of a kernel's workgroups.
@@ -34,7 +38,8 @@ impl Dispatch {
 struct Part {
     pipeline: wgpu::ComputePipeline,
     bindings: wgpu::BindGroup,
-    flops: f64,
+    /// How long it is expected to take.
+    seconds: f64,
     /// Where it begins, unless it is the whole grid.
     origin: Option<wgpu::BindGroup>,
     groups: [u32; 3],
@@ -59,16 +64,24 @@ impl Gpu {
     pub(crate) fn dispatch(&self, kernel: &Kernel, buffers: &[View<'_>], groups: [u32; 3]) -> Dispatch {
         let most = self.device.limits().max_storage_buffer_binding_size;
         let entry = |(binding, view): (u32, &View<'_>)| {
-            let size = view.array.bytes(view.len.next_multiple_of(4));
+            let size = view.array.size(view.len);
             self.check_size(kernel.name, size, most);
             let (buffer, offset) = view.array.locate(view.offset);
             (binding, buffer.clone(), offset, std::num::NonZeroU64::new(size))
         };
         let bound: Vec<_> = (0..).zip(buffers).map(entry).collect();
+        let placeholder = Dispatch { name: kernel.name, flops: 0.0, least_rows: 0, parts: Vec::new() };
         if self.has_placeholders() {
-            return Dispatch { name: kernel.name, flops: 0.0, least_rows: 0, parts: Vec::new() };
+            self.rehearse(|rehearsal| rehearsal.kernels.insert(kernel.clone()));
+            return placeholder;
         }
-        let pipeline = self.pipeline(kernel);
+        let pipeline = match self.pipeline(kernel) {
+            Ok(pipeline) => pipeline,
+            Err(reason) => {
+                self.stop_allocating(GpuError::Unfit { adapter: self.adapter.name.clone(), reason });
+                return placeholder;
+            }
+        };
         let entries: Vec<_> = bound
             .iter()
             .map(|&(binding, ref buffer, offset, size)| wgpu::BindGroupEntry {
@@ -81,8 +94,10 @@ impl Gpu {
             layout: &pipeline.get_bind_group_layout(0),
             entries: &entries,
         });
-        let parts = vec![Part { pipeline, bindings, flops: 0.0, origin: None, groups }];
-        Dispatch { name: kernel.name, flops: 0.0, least_rows: 0, parts }
+        let bytes: u64 = buffers.iter().map(|view| view.array.size(view.len)).sum();
+        let parts =
+            vec![Part { pipeline, bindings, seconds: bytes as f64 / self.speed.bytes, origin: None, groups }];
+        Dispatch { parts, ..placeholder }
     }
 
     /// As [`Gpu::dispatch`], in as many parts as `flops` operations need. The kernel adds `first_group()` to its
@@ -94,7 +109,8 @@ impl Gpu {
         groups: [u32; 3],
         flops: f64,
     ) -> Dispatch {
-        let is_whole = flops <= self.most_flops;
+        let seconds = flops / self.speed.flops;
+        let is_whole = seconds <= self.submission;
         let grid = if is_whole { shaders::WHOLE_GRID } else { shaders::PART_OF_GRID };
         let kernel = Kernel::new(kernel.name, &[&kernel.source, grid]);
         let whole = self.dispatch(&kernel, buffers, groups);
@@ -103,12 +119,12 @@ impl Gpu {
         }
         let count = |groups: [u32; 3]| groups.map(f64::from).iter().product::<f64>();
         let part = |(origin, own)| Part {
-            flops: flops * count(own) / count(groups),
+            seconds: seconds.max(whole.parts[0].seconds) * count(own) / count(groups),
             origin: (!is_whole).then(|| self.origin(&whole.parts[0].pipeline, origin)),
             groups: own,
             ..whole.parts[0].clone()
         };
-        let most = if is_whole { u32::MAX } else { (count(groups) * self.most_flops / flops) as u32 };
+        let most = if is_whole { u32::MAX } else { (count(groups) * self.submission / seconds) as u32 };
         Dispatch {
             name: kernel.name,
             flops,
@@ -129,30 +145,23 @@ impl Gpu {
         })
     }
 
-    /// Submits these dispatches in order, in as many submissions as their operations need. After each, the GPU rests for the share of the
-    /// time that is its owner's.
+    /// Submits these dispatches in order, in as many submissions as their time needs. After each, the GPU rests for the share of the
+    /// time that is its owner's. Returns the last submission, unless it failed.
     pub(crate) fn run<'a>(
         &self,
         dispatches: impl IntoIterator<Item = &'a Dispatch>,
-    ) -> wgpu::SubmissionIndex {
-        self.run_with_share(self.share, dispatches)
-    }
-
-    /// As [`Gpu::run`], with this fraction of the GPU's time.
-    pub(super) fn run_with_share<'a>(
-        &self,
-        share: f32,
-        dispatches: impl IntoIterator<Item = &'a Dispatch>,
-    ) -> wgpu::SubmissionIndex {
+    ) -> Option<wgpu::SubmissionIndex> {
         let (counter, mut parts) =
             (self.counter(), dispatches.into_iter().flat_map(|dispatch| &dispatch.parts).peekable());
         loop {
             let mut encoder = self.device.create_command_encoder(&wgpu::CommandEncoderDescriptor::default());
             let mut pass = encoder.begin_compute_pass(&wgpu::ComputePassDescriptor::default());
-            let mut flops = 0.0;
-            while let Some(part) = parts.next_if(|_| flops < self.most_flops) {
+            let mut seconds = 0.0;
+            while let Some(part) =
+                parts.next_if(|part| seconds == 0.0 || seconds + part.seconds <= self.submission)
+            {
                 record(&mut pass, part);
-                flops += part.flops;
+                seconds += part.seconds;
             }
             counter.count.parts.iter().for_each(|part| record(&mut pass, part));
             drop(pass);
@@ -162,8 +171,8 @@ impl Gpu {
             let (begun, submission) = (Instant::now(), self.queue.submit([commands]));
             drop(submitted);
             // A failure is reported when a result is read.
-            if share < 1.0 && self.wait().is_ok() {
-                (self.sleep)(begun.elapsed().mul_f32(1.0 / share - 1.0));
+            if self.share < 1.0 && self.wait().is_ok() {
+                (self.sleep)(begun.elapsed().mul_f32(1.0 / self.share - 1.0));
             }
             if parts.peek().is_none() {
                 return submission;
@@ -211,7 +220,6 @@ fn boxes(grid: [u32; 3], most: u32) -> Vec<([u32; 3], [u32; 3])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpu::GpuError;
     use crate::gpu::testing::gpu;
 
     #[test]

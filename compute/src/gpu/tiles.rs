@@ -1,27 +1,78 @@
-//! Autotunes the tiling of matrix products. Each product size is timed once per GPU and driver, and the results are cached in
-//! a file.
+//! The ways to divide a matrix product among workgroups.
 
+use driftless_shaders as shaders;
+
+use super::cooperative::Cooperative;
 use super::matmul::Product;
-use super::{Adapter, Dispatch, Gpu, GpuStage};
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use super::{Gpu, Kernel};
+
+/// The numbers of workgroups that a split depth aims at. The second fills the largest GPUs several times.
+const WORKGROUPS: [usize; 2] = [256, 768];
+/// The most partial sums of a split depth: 32 MiB.
+const MAX_PARTIAL_SUMS: usize = 1 << 23;
+/// The least depth of each part.
+const MIN_DEPTH: usize = 256;
 
 /// The part of a product that one workgroup computes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tile {
     /// In f32, with this side.
     Floats(usize),
-    /// Eight by eight cooperative matrices.
-    Cooperative,
+    /// On matrix units.
+    Units(Cooperative, Areas),
 }
 
+/// A tile on matrix units, in which each subgroup has an area.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Areas {
+    /// The subgroups down and across the tile.
+    grid: [usize; 2],
+    /// The matrices down and across an area.
+    area: [usize; 2],
+    /// The matrices of the depth that are staged at once.
+    steps: usize,
+    /// 2 if the next part is staged beside the current one, and otherwise 1.
+    stages: usize,
+}
+
+const fn areas(grid: [usize; 2], area: [usize; 2], steps: usize, stages: usize) -> Areas {
+    Areas { grid, area, steps, stages }
+}
+
+/// The first of each list is the default.
+const BROAD: &[Areas] = &[
+    areas([2, 2], [4, 4], 2, 1),
+    areas([2, 2], [4, 4], 2, 2),
+    areas([2, 4], [4, 4], 2, 1),
+    areas([2, 4], [4, 2], 2, 1),
+    areas([2, 2], [4, 2], 4, 1),
+    areas([2, 2], [2, 2], 4, 1),
+];
+/// For results with at most four matrices across or down, such as those of LoRA.
+const FEW_COLUMNS: &[Areas] =
+    &[areas([2, 2], [2, 2], 4, 1), areas([2, 2], [2, 1], 4, 2), areas([2, 2], [1, 1], 8, 1)];
+const FEW_ROWS: &[Areas] =
+    &[areas([2, 2], [2, 2], 4, 1), areas([2, 2], [1, 2], 4, 2), areas([2, 2], [1, 1], 8, 1)];
+/// A software renderer takes ten seconds to compile a large tile, and is no faster with it.
+const IN_SOFTWARE: &[Areas] = &[areas([2, 2], [1, 1], 2, 1)];
+
 impl Tile {
-    pub(super) fn side(self, gpu: &Gpu) -> usize {
+    /// The name of the kernel on matrix units.
+    pub(super) const ON_UNITS: &str = "matmul, cooperative";
+
+    /// Its rows, its columns, and the depth that it multiplies at once.
+    pub(super) fn size(self) -> [usize; 3] {
         match self {
-            Tile::Floats(side) => side,
-            Tile::Cooperative => 8 * gpu.cooperative.map_or(8, |cooperative| cooperative.unit),
+            Tile::Floats(side) => [side, side, 1024 / side],
+            Tile::Units(Cooperative { unit, .. }, Areas { grid, area, steps, .. }) => {
+                [grid[0] * area[0], grid[1] * area[1], steps].map(|matrices| matrices * unit)
+            }
         }
+    }
+
+    /// The number of values that an invocation reads at once.
+    pub(super) fn fetched(self) -> usize {
+        if let Tile::Floats(_) = self { 4 } else { 8 }
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -29,8 +80,58 @@ impl Tile {
             Tile::Floats(128) => "matmul, tiles of 128",
             Tile::Floats(64) => "matmul, tiles of 64",
             Tile::Floats(_) => "matmul, tiles of 32",
-            Tile::Cooperative => "matmul, cooperative",
+            Tile::Units(..) => Tile::ON_UNITS,
         }
+    }
+
+    /// Completes the kernel of a product's operands and epilogue.
+    pub(super) fn complete(self, gpu: &Gpu, kernel: Kernel) -> Kernel {
+        let [rows, columns, depth] = self.size();
+        let kernel = kernel.with("ROWS", rows).with("COLUMNS", columns).with("DEPTH", depth);
+        let Tile::Units(units, Areas { grid, area, steps, stages }) = self else {
+            return kernel.and(shaders::MATMUL);
+        };
+        let (subgroups, strip) = (grid[0] * grid[1], self.strip(gpu).unwrap_or(1));
+        let [of_b, staged, results] = self.memory(strip);
+        let kernel = kernel
+            .and(shaders::MATMUL_COOPERATIVE)
+            .with("DOWN", area[0])
+            .with("ACROSS", area[1])
+            .with("STEPS", steps)
+            .with("STAGES", stages)
+            .with("A_EACH", rows * depth / 8 / (subgroups * units.lanes))
+            .with("B_EACH", columns * depth / 8 / (subgroups * units.lanes))
+            .with("STRIP", strip)
+            .with("STRIPS", area[0] * area[1] / strip)
+            .with("STRIP_EACH", (strip * units.unit * units.unit / 4).div_ceil(units.lanes))
+            .with("OF_B", of_b)
+            .with("STAGED", staged)
+            .with("RESULTS", results);
+        units.complete(kernel, subgroups)
+    }
+
+    /// In vectors: where b begins in a stage, the size of all stages, and that of the results.
+    fn memory(self, strip: usize) -> [usize; 3] {
+        let Tile::Units(Cooperative { unit, lanes, .. }, Areas { grid, stages, .. }) = self else {
+            return [0; 3];
+        };
+        let [rows, columns, depth] = self.size();
+        let part = |side: usize| (side * depth + 8 * side.max(depth)) / 4;
+        let results = (unit * (strip * unit / 4 + 1)).max(2 * lanes);
+        [part(rows), stages * (part(rows) + part(columns)), grid[0] * grid[1] * results]
+    }
+
+    /// The most matrices of an area's row that can go to the epilogue together, if the GPU can run this tile on its matrix units.
+    fn strip(self, gpu: &Gpu) -> Option<usize> {
+        let Tile::Units(Cooperative { lanes, .. }, Areas { grid, area, .. }) = self else { return None };
+        let ([rows, columns, depth], threads) = (self.size(), grid[0] * grid[1] * lanes);
+        let loads_evenly =
+            |side: usize| (side * depth).is_multiple_of(8 * threads) && 4 * threads >= side.max(depth);
+        let fits = |strip: &usize| {
+            let [_, staged, results] = self.memory(*strip);
+            area[1].is_multiple_of(*strip) && gpu.allows_workgroup(threads, 8 * staged + 16 * results)
+        };
+        [4, 2, 1].into_iter().find(fits).filter(|_| loads_evenly(rows) && loads_evenly(columns))
     }
 }
 
@@ -38,188 +139,66 @@ impl Tile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tiling {
     pub tile: Tile,
-    /// Whether several workgroups share the depth of a tile.
-    pub is_split: bool,
+    /// The number of workgroups that share the depth of a tile, at most.
+    pub splits: usize,
 }
 
 impl Tiling {
     pub(super) const fn whole(tile: Tile) -> Tiling {
-        Tiling { tile, is_split: false }
+        Tiling { tile, splits: 1 }
     }
 }
 
-pub(super) const TILINGS: [Tiling; 8] = [
-    Tiling { tile: Tile::Floats(128), is_split: false },
-    Tiling { tile: Tile::Floats(64), is_split: false },
-    Tiling { tile: Tile::Floats(32), is_split: false },
-    Tiling { tile: Tile::Cooperative, is_split: false },
-    Tiling { tile: Tile::Floats(128), is_split: true },
-    Tiling { tile: Tile::Floats(64), is_split: true },
-    Tiling { tile: Tile::Floats(32), is_split: true },
-    Tiling { tile: Tile::Cooperative, is_split: true },
-];
-
-/// The cache file's content: indices of [`TILINGS`] by GPU, settings and driver, and by product size.
-type Known = BTreeMap<String, BTreeMap<String, usize>>;
-
-/// In the file, this separates a GPU with its settings from its driver.
-const DRIVER: &str = ", driver ";
-
-/// The tuning results of one GPU.
-#[derive(Debug, Default)]
-pub(super) struct Tiles {
-    /// If this is `None`, nothing is tuned and products choose by their number of tiles.
-    gpu_name: Option<String>,
-    tilings: BTreeMap<String, usize>,
-    file: Option<PathBuf>,
-    /// The product sizes so far, and how many are expected.
-    seen: BTreeSet<String>,
-    expected: usize,
-    report: Option<fn(GpuStage)>,
-}
-
-impl Tiles {
-    /// Loads the results for a GPU with its settings. Software renderers are not tuned.
-    pub(super) fn of(gpu: &Gpu, file: Option<&Path>) -> Tiles {
-        let Adapter { name, backend, software: false, .. } = &gpu.adapter else { return Tiles::default() };
-        let bits = if gpu.f16 { ", f16" } else { "" };
-        let units = if gpu.cooperative.is_some() { ", cooperative" } else { "" };
-        let (wgpu::AdapterInfo { driver, driver_info, .. }, count) =
-            (gpu.device.adapter_info(), TILINGS.len());
-        Tiles::read(
-            format!("{name} ({backend}{bits}{units}), {count} tilings{DRIVER}{driver} {driver_info}"),
-            file,
-        )
+impl Product {
+    /// The number of tiles.
+    fn tiles(&self, tile: Tile) -> usize {
+        let [rows, columns, _] = tile.size();
+        self.rows.div_ceil(rows) * self.columns.div_ceil(columns) * self.batch
     }
 
-    /// A missing file, or one of another version, counts as empty.
-    fn read(gpu_name: String, file: Option<&Path>) -> Tiles {
-        let tilings = file.and_then(read).and_then(|mut known| known.remove(&gpu_name)).unwrap_or_default();
-        Tiles { gpu_name: Some(gpu_name), tilings, file: file.map(Path::to_owned), ..Tiles::default() }
+    /// The side of a tile in f32 without tuning. Larger tiles read less memory, and pay off if there are enough of them to
+    /// fill all compute units.
+    pub(super) fn side(&self) -> usize {
+        [128, 64].into_iter().find(|side| self.tiles(Tile::Floats(*side)) >= 64).unwrap_or(32)
     }
 
-    /// The number of product sizes so far.
-    pub(super) fn products(&self) -> usize {
-        self.seen.len()
-    }
-
-    /// From now on, reports each new product size as one of `expected`.
-    pub(super) fn report_to(&mut self, report: fn(GpuStage), expected: usize) {
-        (self.report, self.expected) = (Some(report), expected);
-    }
-
-    /// The cached tiling for a product, or else the candidate with the shortest `time`.
-    pub(super) fn tiling(
-        &mut self,
-        gpu: &Gpu,
-        product: &Product,
-        time: impl Fn(Tiling) -> Option<Duration>,
-    ) -> Option<Tiling> {
-        let class = class(product);
-        if let (true, Some(report)) = (self.seen.insert(class.clone()), self.report) {
-            let is_tuned = self.gpu_name.is_some() && !self.tilings.contains_key(&class);
-            let stage = if is_tuned { GpuStage::Tuning } else { GpuStage::Compiling };
-            report(stage(self.seen.len(), self.expected));
-        }
-        self.gpu_name.as_ref()?;
-        if let Some(tiling) = self.tilings.get(&class).and_then(|index| TILINGS.get(*index)) {
-            // A class also has products that are too thin for matrix units.
-            return product.candidates(gpu).any(|candidate| candidate.tile == tiling.tile).then_some(*tiling);
-        }
-        let timed = product.candidates(gpu).filter_map(|tiling| Some((time(tiling)?, tiling)));
-        let (_, fastest) = timed.min_by_key(|(time, _)| *time)?;
-        self.tilings.insert(class, TILINGS.iter().position(|tiling| *tiling == fastest)?);
-        self.keep();
-        Some(fastest)
-    }
-
-    /// Saves the results in the place of an earlier driver's. If that fails, the next start tunes again.
-    fn keep(&self) {
-        let (Some(gpu_name), Some(file)) = (&self.gpu_name, &self.file) else { return };
-        let mut known = read(file).unwrap_or_default();
-        known.retain(|other, _| {
-            other == gpu_name || other.split(DRIVER).next() != gpu_name.split(DRIVER).next()
-        });
-        known.entry(gpu_name.clone()).or_default().extend(self.tilings.clone());
-        if let Ok(text) = serde_json::to_string_pretty(&known) {
-            let _ = std::fs::write(file, text);
-        }
-    }
-}
-
-fn read(file: &Path) -> Option<Known> {
-    serde_json::from_str(&std::fs::read_to_string(file).ok()?).ok()
-}
-
-/// Products within a power of two of each other, stored alike, share a tiling.
-fn class(product: &Product) -> String {
-    let &Product { rows, columns, depth, a_transposed, b_transposed, batch, .. } = product;
-    let [rows, columns, depth, batch] = [rows, columns, depth, batch].map(usize::next_power_of_two);
-    let transposed = |transposed| if transposed { "t" } else { "" };
-    let half = if product.is_symmetric { ", symmetric" } else { "" };
-    format!(
-        "{rows}{} x {columns}{} x {depth} x {batch}{half}",
-        transposed(a_transposed),
-        transposed(b_transposed)
-    )
-}
-
-/// The best time of three runs, after one that compiles the kernel. A placeholder has none.
-pub(super) fn time(gpu: &Gpu, dispatch: &Dispatch) -> Option<Duration> {
-    if gpu.has_placeholders() {
-        return None;
-    }
-    let run = || {
-        let begun = Instant::now();
-        gpu.run_with_share(1.0, [dispatch]);
-        gpu.wait().ok()?;
-        Some(begun.elapsed())
-    };
-    run()?;
-    (0..3).filter_map(|_| run()).min()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::gpu::epilogue::Epilogue;
-    use crate::gpu::testing::{array, cooperative, gpu};
-
-    #[test]
-    fn a_size_is_tuned_once_and_cached_per_gpu() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("tiles.json");
-        std::fs::write(&file, "{\"another\": {\"1 x 4 x 4 x 1\": 64}}").unwrap();
-        let (product, values) = (Product::new(20, 8, 4), array(&[1.0_f32; 160]));
-        let into = array(&[0.0_f32; 160]);
-        let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
-        let timed =
-            |tiling| time(gpu(), &product.dispatch_with(gpu(), tiling, values.all(), values.all(), epilogue));
-        let mut tiles = Tiles::read("gpu".into(), Some(&file));
-        let tiling = tiles.tiling(gpu(), &product, timed).unwrap();
-        let mut again = Tiles::read("gpu".into(), Some(&file));
-        let near = Product::new(17, 8, 4);
-        assert_eq!(again.tiling(gpu(), &near, |_| unreachable!("it is known")), Some(tiling));
-        assert_eq!(read(&file).unwrap().len(), 2);
-        let mut none = Tiles::of(&gpu().with(|gpu| gpu.adapter.software = true), Some(&file));
-        assert_eq!(none.tiling(gpu(), &product, |_| unreachable!("nothing is tried")), None);
-    }
-
-    #[test]
-    fn matrix_units_and_a_split_depth_are_used_only_where_they_are_possible_and_faster() {
-        let chosen = |gpu: &Gpu, product: Product, on_units: u64| {
-            let time = |tiling: Tiling| {
-                let whole = if tiling.tile == Tile::Cooperative { on_units } else { 10 };
-                Some(Duration::from_millis(whole - u64::from(tiling.is_split)))
+    /// The tilings that are worth timing, the default first. The last is in f32. `has_halves` says whether a is stored in f16.
+    pub(super) fn tilings(&self, gpu: &Gpu, has_halves: bool) -> Vec<Tiling> {
+        let stored_rows = [(self.a_transposed, self.rows), (!self.b_transposed, self.columns)]
+            .map(|(is_across, side)| if is_across { side } else { self.depth });
+        let units =
+            gpu.cooperative.filter(|_| has_halves && stored_rows.iter().all(|len| len.is_multiple_of(8)));
+        let on_units = units.into_iter().flat_map(|units| {
+            let list = match [self.rows, self.columns].map(|side| side <= 4 * units.unit) {
+                _ if gpu.adapter.software => IN_SOFTWARE,
+                [_, true] => FEW_COLUMNS,
+                [true, _] => FEW_ROWS,
+                _ => BROAD,
             };
-            let tiling = Tiles::read("gpu".into(), None).tiling(gpu, &product, time).unwrap();
-            (tiling.tile == Tile::Cooperative, tiling.is_split)
+            list.iter().map(move |areas| Tile::Units(units, *areas))
+        });
+        let on_units: Vec<Tile> = on_units.filter(|tile| tile.strip(gpu).is_some()).collect();
+        let default = Tile::Floats(self.side());
+        let others = [128, 64, 32].map(Tile::Floats).into_iter().filter(|tile| *tile != default);
+        let (tiles, baseline) = match on_units.is_empty() {
+            true => ([default].into_iter().chain(others).collect(), None),
+            false => (on_units, Some(Tiling::whole(default))),
         };
-        let large = Product::new(8192, 3072, 768);
-        assert_eq!(chosen(&cooperative(), large, 5), (true, false));
-        assert_eq!(chosen(&cooperative(), large, 20), (false, false));
-        assert_eq!(chosen(gpu(), large, 5), (false, false));
-        assert_eq!(chosen(&cooperative(), Product::new(16, 768, 8192), 5), (false, true));
-        assert_eq!(chosen(&cooperative(), Product::new(384, 384, 8192), 5), (true, true));
+        let split = |tile: Tile| {
+            let splits = [1].into_iter().chain(WORKGROUPS.map(|workgroups| self.splits(tile, workgroups)));
+            splits.map(move |splits| Tiling { tile, splits })
+        };
+        let mut tilings: Vec<Tiling> = tiles.into_iter().flat_map(split).chain(baseline).collect();
+        tilings.dedup();
+        tilings
+    }
+
+    /// The number of parts of the depth that gives about so many workgroups.
+    fn splits(&self, tile: Tile, workgroups: usize) -> usize {
+        if self.batch > 1 || self.is_symmetric {
+            return 1;
+        }
+        let most = (self.depth / MIN_DEPTH).min(MAX_PARTIAL_SUMS / (self.rows * self.columns));
+        (workgroups / self.tiles(tile)).min(most).max(1)
     }
 }

@@ -1,16 +1,14 @@
-//! The token rows that are trained beside LoRA adapters. Like the adapters, they are merged into each
-//! widened slice of a frozen table.
+//! The token rows that are trained beside LoRA adapters. Like the adapters, they are added to the results of a frozen table.
 
 use driftless_shaders as shaders;
 
 use super::arrangement::{Arrangement, Place};
 use super::cross_entropy::CrossEntropy;
-use super::embedding::Slice;
 use super::kernel::in_a_row;
 use super::{Array, Dispatch, Gpu, Kernel, View};
 use crate::model::TokenLayout;
 
-/// The locations of the additions (N, C) to the rows of N tokens.
+/// The locations of the additions (N, C) to the rows of N tokens. Rows of zeros make N a multiple of eight.
 #[derive(Clone, Debug)]
 pub(super) struct TokenPlaces {
     tokens: Vec<u32>,
@@ -21,10 +19,12 @@ pub(super) struct TokenPlaces {
 
 impl TokenPlaces {
     pub(super) fn new(layout: &TokenLayout, arrangement: &mut Arrangement) -> TokenPlaces {
-        let embedding = arrangement.place(&layout.embedding, layout.embedding.len());
-        let is_tied = layout.head == layout.embedding;
-        let head = if is_tied { embedding } else { arrangement.place(&layout.head, layout.head.len()) };
-        TokenPlaces { tokens: layout.ids().map(|token| token as u32).collect(), embedding, head }
+        let tokens: Vec<u32> = layout.ids().map(|token| token as u32).collect();
+        let len = layout.embedding.len() / tokens.len() * tokens.len().next_multiple_of(8);
+        let embedding = arrangement.place(&layout.embedding, len);
+        let head =
+            if layout.head == layout.embedding { embedding } else { arrangement.place(&layout.head, len) };
+        TokenPlaces { tokens, embedding, head }
     }
 }
 
@@ -42,42 +42,60 @@ impl TokenRows {
         TokenRows { places: places.clone(), tokens }
     }
 
-    /// Runs a kernel once for each vector of the trained rows.
-    fn dispatch(&self, gpu: &Gpu, kernel: Kernel, buffers: &[View<'_>]) -> Dispatch {
-        let (count, vectors) = (self.places.tokens.len(), self.places.embedding.len / 4);
-        let kernel = kernel.with("COUNT", count).with("VECTORS", vectors / count);
-        gpu.dispatch(
-            &kernel,
-            &[&[self.tokens.part(0, count)], buffers].concat(),
-            in_a_row(vectors.div_ceil(64)),
-        )
+    /// N with its padding.
+    pub(super) fn padded(&self) -> usize {
+        self.places.tokens.len().next_multiple_of(8)
     }
 
-    /// Adds the rows of `added` to those of the trained tokens in a slice of a table.
-    pub(super) fn merge(&self, gpu: &Gpu, added: View<'_>, merged: &Slice<'_>) -> Dispatch {
-        let kernel = Kernel::new("merge token rows", &[shaders::TOKEN_ROWS, shaders::TOKEN_ROWS_MERGE])
-            .with("FIRST", merged.tokens.start)
-            .with("TOKENS", merged.tokens.len());
-        self.dispatch(gpu, kernel, &[added, merged.rows])
+    /// The vectors of a row.
+    fn vectors(&self) -> usize {
+        self.places.embedding.len / self.padded() / 4
     }
 
-    /// The gradient of the head's rows, from that of a block of `logits`. With `adds`, it adds to an earlier block's.
-    pub(super) fn head_gradient(
+    /// Runs a kernel for `rows` x `across` places.
+    fn dispatch(
+        &self,
+        gpu: &Gpu,
+        kernel: Kernel,
+        [rows, across]: [usize; 2],
+        buffers: &[View<'_>],
+    ) -> Dispatch {
+        let count = self.places.tokens.len();
+        let kernel =
+            kernel.and(shaders::TOKEN_ROWS).with("COUNT", count).with("ROWS", rows).with("ACROSS", across);
+        let buffers = [&[self.tokens.part(0, count)], buffers].concat();
+        gpu.dispatch(&kernel, &buffers, in_a_row((rows * across).div_ceil(64)))
+    }
+
+    /// Adds the embedding's rows in `trained` to the rows of `residual` that hold those tokens.
+    pub(super) fn embed(&self, gpu: &Gpu, tokens: View<'_>, trained: &Array, residual: View<'_>) -> Dispatch {
+        let kernel = Kernel::new("embed token rows", &[shaders::TOKEN_ROWS_EMBED]);
+        let buffers = [tokens, self.places.embedding.of(trained), residual];
+        self.dispatch(gpu, kernel, [tokens.len, self.vectors()], &buffers)
+    }
+
+    /// Adds `added` (rows, N) in f32 to the trained tokens' logits.
+    pub(super) fn scatter(
+        &self,
+        gpu: &Gpu,
+        block: CrossEntropy,
+        added: View<'_>,
+        logits: View<'_>,
+    ) -> Dispatch {
+        let kernel = block.layout(Kernel::new("scatter token rows", &[shaders::TOKEN_ROWS_SCATTER]), logits);
+        self.dispatch(gpu, kernel, [block.rows, self.padded()], &[added, logits])
+    }
+
+    /// Copies the gradient of the trained tokens' logits to `into` (rows, N).
+    pub(super) fn gather(
         &self,
         gpu: &Gpu,
         block: CrossEntropy,
         logits: View<'_>,
-        normed: View<'_>,
-        adds: bool,
-        gradients: &Array,
+        into: View<'_>,
     ) -> Dispatch {
-        let kernel = Kernel::new("token rows of the head", &[shaders::TOKEN_ROWS, shaders::TOKEN_ROWS_HEAD])
-            .with("ROWS", block.rows)
-            .with("COLUMNS", block.vocabulary.next_multiple_of(4))
-            .with("SLICE", block.slice)
-            .with("ADDS", adds.into())
-            .with_stored("normed", normed);
-        self.dispatch(gpu, kernel, &[logits, normed, self.places.head.of(gradients)])
+        let kernel = block.layout(Kernel::new("gather token rows", &[shaders::TOKEN_ROWS_GATHER]), logits);
+        self.dispatch(gpu, kernel, [block.rows, self.padded() / 4], &[logits, into])
     }
 
     /// The gradient of the embedding's rows, from `running`. It adds to that of a tied head.
@@ -88,10 +106,10 @@ impl TokenRows {
         running: View<'_>,
         gradients: &Array,
     ) -> Dispatch {
-        let files = [shaders::TOKEN_ROWS, shaders::TOKEN_ROWS_EMBEDDING];
-        let kernel = Kernel::new("token rows of the embedding", &files)
-            .with("ROWS", tokens.len)
+        let kernel = Kernel::new("token rows of the embedding", &[shaders::TOKEN_ROWS_EMBEDDING])
+            .with("POSITIONS", tokens.len)
             .with("ADDS", (self.places.head == self.places.embedding).into());
-        self.dispatch(gpu, kernel, &[tokens, running, self.places.embedding.of(gradients)])
+        let buffers = [tokens, running, self.places.embedding.of(gradients)];
+        self.dispatch(gpu, kernel, [self.places.tokens.len(), self.vectors()], &buffers)
     }
 }

@@ -13,7 +13,7 @@ impl Gpu {
     pub(crate) fn write<T: bytemuck::Pod>(&self, array: &Array, offset: usize, values: &[T]) {
         let bytes: &[u8] = bytemuck::cast_slice(values);
         let range = offset..offset + bytes.len() / 4;
-        assert!(!array.is_f16() && range.end <= array.len(), "values beyond their array");
+        assert!(array.bytes(1) == 4 && range.end <= array.len(), "values beyond their array");
         if self.has_placeholders() {
             return;
         }
@@ -68,7 +68,7 @@ impl Gpu {
         ranges: impl Iterator<Item = Range<usize>>,
         into: &mut [T],
     ) -> Result<(), GpuError> {
-        debug_assert!(!array.is_f16());
+        debug_assert!(array.bytes(1) == 4);
         let mut rest: &mut [u8] = bytemuck::cast_slice_mut(into);
         let mut pieces = ranges.flat_map(|range| array.pieces(range, PIECE)).peekable();
         while pieces.peek().is_some() {

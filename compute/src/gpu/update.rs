@@ -11,8 +11,8 @@ use crate::optimizer::{Coefficients, SgdStep};
 
 pub(super) const NUMBERS: &str = shaders::NUMBERS;
 
-/// The number of steps whose results the GPU can hold before they are read.
-pub(crate) const MOST_STEPS: usize = 512;
+/// The number of steps whose results the GPU can hold before they are read. An overflow wastes at most so many.
+pub(crate) const MOST_STEPS: usize = 32;
 
 /// The workgroups that sum the squares of one binding.
 const SQUARE_GROUPS: usize = 256;
@@ -21,6 +21,7 @@ const SQUARE_GROUPS: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Numbers {
     pub share: f32,
+    pub scale: f32,
     pub place: usize,
     pub clip: f32,
     pub beta1: f32,
@@ -38,6 +39,7 @@ impl Numbers {
     pub(crate) fn of_gradient(share: f32) -> Numbers {
         Numbers {
             share,
+            scale: 1.0,
             place: 0,
             clip: f32::INFINITY,
             beta1: 0.0,
@@ -52,20 +54,32 @@ impl Numbers {
     }
 
     /// For an AdamW step. `c` assumes that the gradient needs no clipping.
-    pub(crate) fn of_adamw(share: f32, c: &Coefficients) -> Numbers {
+    pub(crate) fn with_adamw(self, c: &Coefficients) -> Numbers {
         let Coefficients { beta1, beta2, epsilon, step, root, keep, .. } = *c;
-        Numbers { beta1, beta2, epsilon, step, root, keep, ..Numbers::of_gradient(share) }
+        Numbers { beta1, beta2, epsilon, step, root, keep, ..self }
     }
 
     /// For an SGD step, assuming that the gradient needs no clipping.
-    pub(crate) fn of_sgd(share: f32, step: &SgdStep) -> Numbers {
-        Numbers { step: step.rate, keep: step.keep, ..Numbers::of_gradient(share) }
+    pub(crate) fn with_sgd(self, step: &SgdStep) -> Numbers {
+        Numbers { step: step.rate, keep: step.keep, ..self }
     }
 
-    fn values(&self) -> [f32; 11] {
-        let Numbers { share, place, clip, beta1, beta2, epsilon, step, root, keep, muon_step, muon_keep } =
-            *self;
-        [share, place as f32, clip, beta1, beta2, epsilon, step, root, keep, muon_step, muon_keep]
+    fn values(&self) -> [f32; 12] {
+        let Numbers {
+            share,
+            scale,
+            place,
+            clip,
+            beta1,
+            beta2,
+            epsilon,
+            step,
+            root,
+            keep,
+            muon_step,
+            muon_keep,
+        } = *self;
+        [share, scale, place as f32, clip, beta1, beta2, epsilon, step, root, keep, muon_step, muon_keep]
     }
 }
 
@@ -85,11 +99,17 @@ pub(crate) struct Outcome {
     pub norm: f32,
 }
 
+impl Outcome {
+    pub(crate) fn is_finite(self) -> bool {
+        self.loss.is_finite() && self.norm.is_finite()
+    }
+}
+
 impl Outcomes {
     /// For a model with these parameters.
     pub(crate) fn new(gpu: &Gpu, parameters: &Array) -> Outcomes {
         Outcomes {
-            numbers: gpu.array("numbers", 11),
+            numbers: gpu.array("numbers", 12),
             outcomes: gpu.array("outcomes", 2 + 2 * MOST_STEPS),
             squares: gpu
                 .array("squares", SQUARE_GROUPS * gpu.bindable(parameters, 0..parameters.len()).count()),
@@ -101,16 +121,15 @@ impl Outcomes {
         gpu.write(&self.numbers, 0, &numbers.values());
     }
 
-    /// Reads the results of `steps` steps, up to the first that was not finite. It then clears the failure flag, so
-    /// that later steps run.
+    /// Reads the results of `steps` steps. From the first that is not finite on, they changed nothing. It then clears
+    /// the failure flag, so that later steps run.
     pub(crate) fn read(&self, gpu: &Gpu, steps: usize) -> Result<Vec<Outcome>, GpuError> {
         let mut values = vec![0.0_f32; 2 + 2 * steps];
         gpu.read(&self.outcomes, 0..values.len(), &mut values)?;
         if values[0] != 0.0 {
             gpu.write(&self.outcomes, 0, &[0.0_f32]);
         }
-        let all = values[2..].chunks_exact(2).map(|pair| Outcome { loss: pair[0], norm: pair[1] });
-        Ok(all.take_while(|outcome| outcome.loss.is_finite() && outcome.norm.is_finite()).collect())
+        Ok(values[2..].chunks_exact(2).map(|pair| Outcome { loss: pair[0], norm: pair[1] }).collect())
     }
 
     pub(crate) fn numbers(&self) -> View<'_> {
@@ -196,7 +215,7 @@ mod tests {
     const TOLERANCE: f32 = 1e-6;
 
     fn numbers(c: &Coefficients, clip: f32, place: usize) -> Numbers {
-        Numbers { clip, place, ..Numbers::of_adamw(0.5, c) }
+        Numbers { clip, place, ..Numbers::of_gradient(0.5).with_adamw(c) }
     }
 
     #[test]
@@ -241,11 +260,11 @@ mod tests {
             outcomes.begin(gpu(), &numbers(&c, adamw.clip, step));
             gpu().run(&step_of);
         }
-        assert_eq!(outcomes.read(gpu(), 2).unwrap(), []);
+        assert!(!outcomes.read(gpu(), 2).unwrap()[0].is_finite());
         assert_eq!(values(&there[0], N), before);
         outcomes.begin(gpu(), &numbers(&c, adamw.clip, 0));
         gpu().run(&step_of);
-        assert_eq!(outcomes.read(gpu(), 1).unwrap().len(), 1);
+        assert!(outcomes.read(gpu(), 1).unwrap()[0].is_finite());
         assert_ne!(values(&there[0], N), before);
     }
 
@@ -259,7 +278,7 @@ mod tests {
         let mut step_of = outcomes.measure(gpu(), &gradients_there, nats.all(), 1);
         step_of.extend(outcomes.sgd(gpu(), [&there, &gradients_there], 0..N, 128));
         let step = SgdStep::new(&sgd, 0.1, 0.0);
-        outcomes.begin(gpu(), &Numbers { clip: sgd.clip, ..Numbers::of_sgd(1.0, &step) });
+        outcomes.begin(gpu(), &Numbers { clip: sgd.clip, ..Numbers::of_gradient(1.0).with_sgd(&step) });
         gpu().run(&step_of);
         let norm = gradients.iter().map(|value| f64::from(value * value)).sum::<f64>().sqrt();
         let step = SgdStep::new(&sgd, 0.1, norm);

@@ -197,7 +197,7 @@ impl Costs {
         let unplanned = others.saturating_sub(manifest.origin.base().map_or(0, |file| file.length));
         let sum = |parts: [u64; 3]| parts.into_iter().fold(0, u64::saturating_add);
         let gpu_memory = if config.contribute {
-            GpuNeed::of(manifest, config.compute.gpu_f16)
+            GpuNeed::of(manifest, config.compute.gpu_f16 == Some(true))
         } else {
             GpuNeed::default()
         };

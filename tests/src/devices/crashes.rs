@@ -98,13 +98,27 @@ fn a_crash_while_compiling_is_remembered_until_a_retry_or_a_new_driver() {
     machine.falls_back("run --device gpu", &[reason]);
     machine.doctor_says(reason);
 
-    machine.run("set --retry-gpu --cooperative-matrices").done();
-    machine.crashes("run");
-    machine.falls_back("run", &["`driftless set --cooperative-matrices false"]);
-    machine.run("set --cooperative-matrices false").done();
+    machine.run("set --retry-gpu").done();
     machine.crashes("run");
     machine.environment.push(("STAND_IN_DRIVER", "a later version"));
     machine.crashes("run");
+}
+
+#[test]
+fn a_crash_in_float16_leads_to_float32_and_only_a_second_one_to_the_cpu() {
+    let Some(mut machine) = Machine::new() else { return };
+    machine.environment.push(("STAND_IN_UNTUNED", "1"));
+    machine.gpu.raise_in("compile", SIGSEGV);
+    // This renderer has no matrix units, so float16 is not its default.
+    machine.crashes(&format!("{} --device gpu --gpu-f16", NEW.replace("spsa", "streaming-diloco")));
+    machine.doctor_says("the GPU trains in float32, because an earlier run crashed");
+    machine.gpu.repair();
+    let mut node = machine.train("run --device gpu --gpu-f16");
+    let said = machine.run("status").done();
+    assert!(said.contains("in float32, because an earlier run crashed while it prepared"), "{said}");
+    machine.gpu.raise_in("submit", SIGSEGV);
+    assert_eq!(node.wait(), None);
+    machine.falls_back("run --device gpu --gpu-f16", &["crashed while it trained on"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A start keeps to the memory budget, and tunes once. The stand-in computes nothing here, so a start ends at its self-test.
+//! A start keeps to the memory budget, and tunes once. The stand-in skips all kernels here, or the large ones.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -97,27 +97,52 @@ fn a_model_that_does_not_fit_is_refused_before_anything_is_compiled() {
 fn a_first_start_compiles_nothing_twice_and_only_a_new_driver_is_tuned_again() {
     let Some(gpu) = StandInGpu::build() else { return };
     let node = Node::new(&gpu);
-    let start = |words: &str| -> Log {
-        fails(node.command(words).env("STAND_IN_MIB", "250"), &["failed its self-test"]);
+    let command = |words: &str| {
+        let mut command = node.command(words);
+        command.arg("--json").env("STAND_IN_MIB", "250").env("STAND_IN_DRY", "large");
+        command
+    };
+    let until_trained = |mut running: Running| -> Log {
+        running.event("trained");
+        let said = running.interrupt();
+        assert!(said.contains("training on NVIDIA stand-in"), "{said}");
         gpu.take_log()
     };
     // The whole batch would take 500 MB, so several sizes are tried.
-    let first = start(&format!("{NEW} --model gpt:2-1-64-64 --batch 768 --device gpu"));
-    assert_eq!(first.shaders.iter().collect::<BTreeSet<_>>().len(), first.shaders.len());
+    let new = format!("{NEW} --model gpt:2-1-64-64 --batch 768 --device gpu");
+    let first = until_trained(Running::of(&mut command(&new)));
+    let compiled = BTreeSet::from_iter(&first.shaders);
+    assert_eq!(compiled.len(), first.shaders.len());
     assert!((125 << 20..=250 << 20).contains(&first.peak_device_bytes), "{first:?}");
-    // Timing one kernel takes four submissions. The self-test runs one and reads its result.
-    let second = start("run");
-    assert!(first.submissions > 50 && second.submissions < 4, "{first:?}, {second:?}");
+    // Each of a dozen products has at least two variants that are not chosen.
+    let second = until_trained(Running::of(&mut command("run")));
+    assert!(
+        second.shaders.len() + 24 <= compiled.len()
+            && second.shaders.iter().all(|shader| compiled.contains(shader))
+    );
 
-    let mut command = node.command("run --json");
     let hold = node.1.path().join("hold");
     std::fs::write(&hold, "").unwrap();
-    let mut updated = Running::of(
-        command.env("STAND_IN_MIB", "250").env("STAND_IN_DRIVER", "2").env("STAND_IN_HOLD", &hold),
-    );
+    let mut updated = Running::of(command("run").env("STAND_IN_DRIVER", "2").env("STAND_IN_HOLD", &hold));
     updated.event("started");
-    eventually("the progress", || {
-        node.run("status").contains("preparing the GPU: tuning kernels, 1 of ").then_some(())
-    });
+    eventually("the progress", || node.run("status").contains("preparing the GPU: ").then_some(()));
     std::fs::remove_file(hold).unwrap();
+    assert!(until_trained(updated).shaders.len() >= second.shaders.len() + 24);
+}
+
+/// The software renderer is some fifty times slower than the CPU engine.
+#[test]
+fn an_integrated_gpu_trains_only_if_it_is_faster_than_the_cpu() {
+    let Some(gpu) = StandInGpu::build() else { return };
+    let node = Node::new(&gpu);
+    // SPSA needs the fewest kernels.
+    let new = NEW.replace("streaming-diloco", "spsa") + " --model gpt:1-1-8-8 --json";
+    let mut running = Running::of(node.command(&new).env_remove("STAND_IN_DRY").env("STAND_IN_SHARED", "1"));
+    running.event("block");
+    let said = running.interrupt();
+    assert!(
+        said.contains("training on the CPU, because the CPU is")
+            && said.contains("as fast as Integrated stand-in"),
+        "{said}"
+    );
 }

@@ -1,6 +1,7 @@
-use super::{Attention, Passed};
+use super::{Attention, Pass, Passed, Walk};
 use crate::cpu::{HeadShape, Heads, Rows, Scratch, attention, attention_backward};
-use crate::gpu::testing::{array, assert_close, gpu, random, values};
+use crate::gpu::Gpu;
+use crate::gpu::testing::{array, assert_close, cooperative, emulating, gpu, halves, random, values};
 
 /// Allows for a different summation order and exponential. The largest errors seen against the f64 definition are
 /// 1.1e-6 (outputs), 2.6e-7 (logarithms) and 9.1e-7 (gradients), and against the CPU engine 4.7e-7 and 5.7e-7.
@@ -19,16 +20,24 @@ fn on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Resul
     packed_on_the_gpu(shape, qkv, output_gradients, &vec![0; shape.sequences * shape.length])
 }
 
+fn ends_of(firsts: &[u32], length: usize) -> Vec<u32> {
+    let ends = |window: &[u32]| {
+        window.iter().map(|own| window.partition_point(|first| first <= own) as u32).collect::<Vec<_>>()
+    };
+    firsts.chunks(length).flat_map(ends).collect()
+}
+
 fn packed_on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32], firsts: &[u32]) -> Results {
     let [outputs, logarithms, means, qkv_gradients] =
         [output_gradients.len(), shape.kept(), shape.kept(), qkv.len()]
             .map(|len| array(&vec![f32::NAN; len]));
     let (qkv, output_gradients) = (array(qkv), array(output_gradients));
-    let firsts = array(firsts);
+    let (firsts, ends) = (array(firsts), array(&ends_of(firsts, shape.length)));
     let forward = shape.forward(gpu(), qkv.all(), firsts.all(), outputs.all(), logarithms.all());
     let passed = Passed {
         qkv: qkv.all(),
         firsts: firsts.all(),
+        ends: ends.all(),
         outputs: outputs.all(),
         logarithms: logarithms.all(),
         output_gradients: output_gradients.all(),
@@ -174,5 +183,82 @@ fn tiles_of_another_packed_sequence_are_never_read() {
                 "one of two sequences",
             );
         }
+    }
+}
+
+/// Compares one walk on matrix units with the definition, for a window that holds sequences of these `lengths`. Queries and keys
+/// are multiplied by `spread`.
+fn check_on_units(
+    on: &Gpu,
+    choice: usize,
+    [heads, key_heads, depth]: [usize; 3],
+    lengths: &[usize],
+    spread: f32,
+) {
+    let shape =
+        Attention { sequences: 1, length: lengths.iter().sum(), heads, key_heads, depth, rotated: depth };
+    let (mut qkv, output_gradients) = inputs(&shape);
+    qkv.chunks_mut(shape.stride())
+        .for_each(|row| row[..(heads + key_heads) * depth].iter_mut().for_each(|value| *value *= spread));
+    let [qkv, output_gradients] = [halves(&qkv), halves(&output_gradients)];
+    let (mut firsts, mut outputs, mut gradients) = (Vec::new(), Vec::new(), Vec::new());
+    for &length in lengths {
+        let own = |array: &crate::gpu::Array| {
+            values(array, array.len()).split_off(firsts.len() * array.len() / shape.length)
+        };
+        let expected = by_definition(
+            &Attention { length, ..shape },
+            &own(&qkv)[..length * shape.stride()],
+            &own(&output_gradients)[..length * heads * depth],
+        );
+        outputs.extend(expected.outputs);
+        gradients.extend(expected.qkv_gradients);
+        firsts.extend(vec![firsts.len() as u32; length]);
+    }
+    let [found_outputs, found_gradients] =
+        [outputs.len(), gradients.len()].map(|len| halves(&vec![f32::NAN; len]));
+    let [logarithms, means] = [(); 2].map(|()| array(&vec![f32::NAN; shape.kept()]));
+    let (firsts, ends) = (array(&firsts), array(&ends_of(&firsts, shape.length)));
+    let buffers =
+        [&qkv, &firsts, &found_outputs, &logarithms, &ends, &output_gradients, &means, &found_gradients]
+            .map(|array| array.all());
+    for pass in [Pass::Forward, Pass::Queries, Pass::Keys] {
+        let walks: Vec<Walk> = Walk::all(on, &shape, pass).collect();
+        on.run([&shape.dispatch(on, pass, Some(walks[choice % walks.len()]), &buffers)]);
+    }
+    on.wait().unwrap();
+    let what = format!("{:?}, walk {choice}, {shape:?}", on.cooperative);
+    // The results, the weights and the gradients of the scores are each rounded to 11 bits. Those gradients grow with the spread.
+    assert_close(&values(&found_outputs, outputs.len()), &outputs, 2e-3, &format!("outputs, {what}"));
+    assert_close(
+        &values(&found_gradients, gradients.len()),
+        &gradients,
+        4e-3 * spread,
+        &format!("gradients, {what}"),
+    );
+}
+
+#[test]
+fn matrix_units_agree_with_the_definition_for_grouped_heads_and_packed_sequences() {
+    check_on_units(&cooperative(), 0, [4, 2, 16], &[3, 41, 1, 30], 1.0);
+    check_on_units(&emulating(16, 32), 0, [2, 1, 16], &[37, 34], 1.0);
+    check_on_units(&emulating(8, 32), 0, [1, 1, 24], &[35], 1.0);
+}
+
+/// Scores have a deviation of 21, so that the forward pass needs its second walk.
+#[test]
+fn matrix_units_cope_with_scores_far_above_the_first_ones() {
+    check_on_units(&cooperative(), 0, [4, 2, 16], &[75], 4.0);
+}
+
+#[test]
+#[ignore = "compiles dozens of kernels; `./test long gpu-self-test` runs it"]
+fn every_variant_of_attention_agrees_with_the_definition() {
+    let scalars =
+        cooperative().with(|gpu| gpu.cooperative.iter_mut().for_each(|units| units.has_vectors = false));
+    check_on_units(&scalars, 0, [4, 2, 16], &[3, 41, 1, 30], 1.0);
+    for choice in 0..7 {
+        check_on_units(&cooperative(), choice, [4, 2, 48], &[5, 150, 1, 30], 2.0);
+        check_on_units(&emulating(16, 64), choice, [2, 1, 16], &[5, 130], 2.0);
     }
 }

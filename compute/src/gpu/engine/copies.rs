@@ -13,14 +13,16 @@ impl GpuEngine {
     /// # Panics
     /// If the range's length differs from that of `into`.
     pub fn read(&self, range: Range<usize>, into: &mut [f32]) -> Result<(), GpuError> {
-        self.copy_out(&self.parameters, range, into)
+        self.copy_out(&self.state.parameters, range, into)
     }
 
     /// Overwrites a range of the parameters.
     pub(crate) fn write(&mut self, range: Range<usize>, values: &[f32]) {
-        let Some(perturbed) = &self.perturbed else { return self.copy_in(&self.parameters, range, values) };
+        let Some(perturbed) = &self.perturbed else {
+            return self.copy_in(&self.state.parameters, range, values);
+        };
         self.copy_in(&perturbed.origin, range, values);
-        self.gpu.copy(&perturbed.origin, &self.parameters);
+        self.gpu.copy(&perturbed.origin, &self.state.parameters);
     }
 
     /// See [`CpuEngine::set_base`](crate::CpuEngine::set_base).
@@ -38,7 +40,7 @@ impl GpuEngine {
 
     fn upload_base(&mut self, count: usize, weights: Weights<'_>) {
         assert_eq!(count, self.shape().base_count(), "the base model has the wrong number of parameters");
-        self.base.iter().for_each(|base| base.upload(&self.gpu, weights));
+        self.state.base.iter().for_each(|base| base.upload(&self.gpu, weights));
     }
 
     /// Encodes `outer` minus the parameters in `ranges`, whose values are concatenated. A non-finite value makes the
@@ -52,33 +54,39 @@ impl GpuEngine {
         outer: &[f32],
         encoding: Encoding,
     ) -> Result<Vec<u8>, GpuError> {
-        self.exchange.encode(&self.gpu, &self.parameters, self.places(ranges), outer, encoding)
+        self.exchange.encode(&self.gpu, &self.state.parameters, self.places(ranges), outer, encoding)
     }
 
     /// Merges `theta <- alpha theta + (1 - alpha) outer` in `ranges`, whose values are concatenated in `outer`.
     pub fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) {
-        self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), outer, [alpha, 1.0 - alpha]);
+        self.exchange.merge(
+            &self.gpu,
+            &self.state.parameters,
+            self.places(ranges),
+            outer,
+            [alpha, 1.0 - alpha],
+        );
     }
 
     /// As [`Engine::read_ranges`](crate::Engine::read_ranges).
     pub(crate) fn read_ranges(&self, ranges: &[Range<usize>], into: &mut [f32]) -> Result<(), GpuError> {
-        self.gpu.read_parts(&self.parameters, self.places(ranges), into)
+        self.gpu.read_parts(&self.state.parameters, self.places(ranges), into)
     }
 
     /// As [`Engine::add`](crate::Engine::add).
     pub(crate) fn add(&mut self, ranges: &[Range<usize>], values: &[f32]) {
-        self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), values, [1.0, 1.0]);
+        self.exchange.merge(&self.gpu, &self.state.parameters, self.places(ranges), values, [1.0, 1.0]);
     }
 
     /// Where the parameters at these ranges lie.
     fn places(&self, ranges: &[Range<usize>]) -> impl Iterator<Item = Range<usize>> {
-        let parts = ranges.iter().flat_map(|range| self.arrangement.parts(range.clone()));
+        let parts = ranges.iter().flat_map(|range| self.state.arrangement.parts(range.clone()));
         parts.map(|(part, place)| place..place + part.len())
     }
 
     /// As [`Engine::save_to`](crate::Engine::save_to).
     pub(crate) fn save_to(&self, put: &mut dyn FnMut(&[u8])) -> Result<(), GpuError> {
-        let arrays = [&self.parameters, &self.first, &self.second];
+        let arrays = [&self.state.parameters, &self.state.first, &self.state.second];
         let read = |array: usize, range, into: &mut [f32]| self.copy_out(arrays[array], range, into);
         Layout::of(&self.trained, &self.options).save(self.steps, read, put)
     }
@@ -92,8 +100,8 @@ impl GpuEngine {
         let layout = Layout::of(&self.trained, &self.options);
         self.steps = layout.load(length, read, |array, range, values| match array {
             0 => self.write(range, values),
-            1 => self.copy_in(&self.first, range, values),
-            _ => self.copy_in(&self.second, range, values),
+            1 => self.copy_in(&self.state.first, range, values),
+            _ => self.copy_in(&self.state.second, range, values),
         })?;
         Ok(())
     }
@@ -101,7 +109,7 @@ impl GpuEngine {
     /// Copies values of a range of the flat buffer into an array that has one for each parameter.
     fn copy_in(&self, array: &Array, range: Range<usize>, values: &[f32]) {
         assert_eq!(range.len(), values.len(), "as many values as the range has");
-        for (part, place) in self.arrangement.parts(range.clone()) {
+        for (part, place) in self.state.arrangement.parts(range.clone()) {
             self.gpu.write(array, place, &values[part.start - range.start..part.end - range.start]);
         }
     }
@@ -114,12 +122,12 @@ impl GpuEngine {
         into: &mut [f32],
     ) -> Result<(), GpuError> {
         assert_eq!(range.len(), into.len(), "as many values as the range has");
-        let places = self.arrangement.parts(range).map(|(part, place)| place..place + part.len());
+        let places = self.state.arrangement.parts(range).map(|(part, place)| place..place + part.len());
         self.gpu.read_parts(array, places, into)
     }
 
     /// Sends the samples of the next pass, as many as it has or fewer.
     pub(super) fn send(&mut self, batch: Batch<'_>) {
-        self.samples.send(&self.gpu, batch);
+        self.program.samples.send(&self.gpu, batch);
     }
 }

@@ -7,7 +7,6 @@ use crate::cpu::benchmarks::{loss_after_300_steps, with_muon};
 use crate::cpu::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
 use crate::gpu::array::footprint;
 use crate::gpu::testing::{assert_close, cooperative, gpu, has_matrix_units};
-use crate::gpu::tiles::{Tile, Tiling};
 use crate::huggingface::{Quantization, save_weights};
 use crate::model::{GptShape, LlamaShape};
 
@@ -30,7 +29,7 @@ fn parameters_in_many_buffers_are_merged_perturbed_and_read() {
     for shape in [GPT.into(), MLP.into()] {
         let gpu = gpu().with(|gpu| gpu.limits.max_buffer_size = 4096);
         let (cpu, mut there) = engines(&gpu, shape, OPTIONS, 1.0);
-        assert!(there.parameters.ranges().count() > 1);
+        assert!(there.state.parameters.ranges().count() > 1);
         let all = 0..shape.parameter_count();
         let mut found = vec![0.0; all.end];
         there.perturb(&Perturbation { key: [7; 32], normal: false, size: 0.5 }).unwrap();
@@ -46,11 +45,11 @@ fn kernels_in_several_submissions_give_the_same_bits() {
     let options = EngineOptions { optimizer: Optimizer::default(), ..OPTIONS };
     let shape = Shape::from(LLAMA);
     let [(whole, few), (cut, many)] = [1e11, 2e4].map(|most| {
-        let gpu = gpu().with(|gpu| gpu.most_flops = most);
+        let gpu = gpu().with(|gpu| (gpu.submission, gpu.speed.bytes) = (most / gpu.speed.flops, 1e15));
         let mut gradient = vec![0.0; shape.parameter_count()];
         let (_, mut there) = engines(&gpu, shape, options, 3.0);
         there.gradient(samples(&shape, 1, 4).batch(), &mut gradient).unwrap();
-        let costly = there.step().filter(|dispatch| dispatch.flops > 0.0).count() as u32;
+        let costly = there.program.step().filter(|dispatch| dispatch.flops > 0.0).count() as u32;
         (gradient, f64::from(*gpu.counter().submitted()) / f64::from(costly))
     });
     assert!(whole == cut && few < 0.1 && many > 2.0, "{few} and {many} submissions per product");
@@ -103,8 +102,10 @@ fn a_base_model_is_held_once_in_its_own_format() {
         let checking = Gpu::checking(wgpu::Limits::default(), wgpu::Features::empty());
         let (mut there, in_f32) = (on(gpu().clone(), Some(&mapped)), on(checking, None));
         let in_blocks: usize = model.family.matrices().iter().flatten().map(|range| range.len()).sum();
-        let in_tables = 67 * 32 * if model == gpt { 1 } else { 2 };
-        let saving = (4.0 - bytes) * in_blocks as f64 + 2.0 * f64::from(in_tables);
+        // The vocabulary of 67 is padded, and each quantized matrix has a table of levels.
+        let in_tables = 128 * 32 * if model == gpt { 1 } else { 2 };
+        let levels = quantization.map_or(0, |_| 64 * 4 * model.family.layers());
+        let saving = (4.0 - bytes) * in_blocks as f64 + 2.0 * f64::from(in_tables) - levels as f64;
         assert_eq!((in_f32.allocated().1 - there.allocated().1) as f64, saving, "{quantization:?}");
 
         there.write(0..cpu.parameter_count(), cpu.parameters());
@@ -127,8 +128,9 @@ fn a_matrix_that_the_driver_cannot_bind_is_named() {
 #[test]
 fn a_shared_gpu_rests_after_every_submission_of_a_step() {
     thread_local!(static RESTS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
-    let gpu =
-        gpu().with(|gpu| (gpu.most_flops, gpu.share, gpu.sleep) = (1e6, 0.5, |_| RESTS.set(RESTS.get() + 1)));
+    let gpu = gpu().with(|gpu| {
+        (gpu.submission, gpu.share, gpu.sleep) = (1e6 / gpu.speed.flops, 0.5, |_| RESTS.set(RESTS.get() + 1))
+    });
     let (_, mut there) =
         engines(&gpu, GPT.into(), EngineOptions { optimizer: Optimizer::default(), ..OPTIONS }, 1.0);
     there.begin_step(samples(&GPT.into(), 1, 4).batch(), 1e-3).unwrap();
@@ -150,8 +152,7 @@ fn cooperative_matrices_end_at_the_loss_of_f32() {
     assert!(has_matrix_units());
     let (shape, options) =
         (GptShape { layers: 2, heads: 2, width: 64, context: 32, vocabulary: 256 }, with_muon(1, 4));
-    let gpu = cooperative().with(|gpu| gpu.fixed_tiling = Some(Tiling::whole(Tile::Cooperative)));
-    let there = GpuEngine::in_parts(&gpu, shape, options, 4, Keep::Everything).unwrap();
+    let there = GpuEngine::in_parts(&cooperative(), shape, options, 4, Keep::Everything).unwrap();
     let [exact, mixed] = [CpuEngine::new(shape, options).unwrap().into(), there.into()]
         .map(|engine| loss_after_300_steps(engine, shape, 4));
     println!("the loss after 300 steps is {exact:.4} in f32, and {mixed:.4} with cooperative matrices");

@@ -8,23 +8,30 @@ impl GpuEngine {
     pub(crate) fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         self.options.check_gradient()?;
         self.monitor()?;
-        let all = 0..self.trained.parameter_count();
-        let samples = self.some(batch)?;
-        let predictions = batch.predictions(self.shape());
-        let share = 1.0 / predictions as f32;
+        let (samples, predictions) = (self.some(batch)?, batch.predictions(self.shape()));
         let mut part_of = vec![0.0; into.len()];
-        into.fill(0.0);
-        let mut nats = 0.0;
-        for part in self.split(batch, samples) {
-            self.send(part);
-            self.outcomes.begin(&self.gpu, &Numbers::of_gradient(share));
-            self.gpu.run(self.pass(&self.passes.backward));
-            self.copy_out(&self.gradients, all.clone(), &mut part_of)?;
-            reduce::add(into, &part_of);
-            nats += self.read_nats()?;
+        loop {
+            let (numbers, mut nats) = (self.gradient_numbers(batch), 0.0);
+            into.fill(0.0);
+            self.state.outcomes.begin(&self.gpu, &numbers);
+            self.gpu.run(&self.program.passes.prepare);
+            for part in self.split(batch, samples) {
+                self.send(part);
+                self.gpu.run(self.program.pass(&self.program.passes.backward));
+                self.copy_out(&self.state.gradients, 0..self.trained.parameter_count(), &mut part_of)?;
+                reduce::add(into, &part_of);
+                nats += self.read_nats()?;
+            }
+            let loss = (nats / predictions as f64) as f32;
+            if loss.is_finite() && into.iter().all(|value| value.is_finite()) {
+                into.iter_mut().for_each(|value| *value /= numbers.scale);
+                self.loss_scale.succeed(1);
+                return Ok(loss);
+            }
+            if !self.make_room_for(loss)? {
+                return Err(EngineError::NonFinite(if loss.is_finite() { "gradient" } else { "loss" }));
+            }
         }
-        let finite = into.iter().all(|value| value.is_finite());
-        if finite { Ok((nats / predictions as f64) as f32) } else { Err(EngineError::NonFinite("gradient")) }
     }
 
     /// As [`Engine::loss`](crate::Engine::loss).
@@ -50,13 +57,21 @@ impl GpuEngine {
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
         let samples = batch.check(self.shape())?;
         self.monitor()?;
-        let mut total = Score::default();
-        for part in self.split(batch, samples) {
-            self.send(part);
-            self.gpu.run(self.pass(&self.passes.score));
-            total = total + self.read_score()?;
+        loop {
+            let mut total = Score::default();
+            self.gpu.run(&self.program.passes.prepare);
+            for part in self.split(batch, samples) {
+                self.send(part);
+                self.gpu.run(self.program.pass(&self.program.passes.score));
+                total = total + self.read_score()?;
+            }
+            if total.nats.is_finite() {
+                return Ok(Score { predictions: batch.learned(self.shape()) as u64, ..total });
+            }
+            if !self.make_room_for(total.nats as f32)? {
+                return Err(EngineError::NonFinite("loss"));
+            }
         }
-        Ok(Score { predictions: batch.learned(self.shape()) as u64, ..total })
     }
 
     /// The number of samples, which is not zero.
@@ -69,7 +84,7 @@ impl GpuEngine {
 
     /// Reads the loss and accuracy of the last pass.
     fn read_score(&self) -> Result<Score, EngineError> {
-        match &self.samples {
+        match &self.program.samples {
             Samples::Texts(_) => Ok(Score { nats: self.read_nats()?, ..Score::default() }),
             Samples::Rows(rows) => rows.score(&self.gpu),
         }
@@ -77,9 +92,8 @@ impl GpuEngine {
 
     /// Reads the summed loss of the last pass.
     fn read_nats(&self) -> Result<f64, EngineError> {
-        let mut nats = vec![0.0_f32; self.sequences * self.shape().predictions()];
-        self.gpu.read(&self.passes.nats, 0..nats.len(), &mut nats)?;
-        let total = nats.into_iter().map(f64::from).sum::<f64>();
-        if total.is_finite() { Ok(total) } else { Err(EngineError::NonFinite("loss")) }
+        let mut nats = vec![0.0_f32; self.program.sequences * self.shape().predictions()];
+        self.gpu.read(&self.program.passes.nats, 0..nats.len(), &mut nats)?;
+        Ok(nats.into_iter().map(f64::from).sum())
     }
 }

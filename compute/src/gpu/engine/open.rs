@@ -3,8 +3,7 @@
 use super::sizing::{self, Size};
 use super::*;
 use crate::ending;
-use crate::gpu::adapter;
-use crate::gpu::cooperative::{self, Cooperative};
+use crate::gpu::cooperative::Cooperative;
 use crate::gpu::tiles::Tile;
 
 /// What the start of a GPU engine is doing. It is displayed as a phrase.
@@ -12,10 +11,10 @@ use crate::gpu::tiles::Tile;
 pub enum GpuStage {
     /// Finding the size of a pass.
     Sizing,
-    /// Timing the kernels of one product size: its number from 1, and the number of sizes.
+    /// Checking and timing the variants of one kernel: its number from 1, and the number of such kernels.
     Tuning(usize, usize),
-    /// Compiling the kernels of a product size that needs no tuning: its number from 1, and the number of sizes.
-    Compiling(usize, usize),
+    /// Compiling the kernels that need no tuning.
+    Compiling,
     /// Comparing the GPU with the CPU.
     Testing,
     /// Copying the frozen model.
@@ -27,7 +26,7 @@ impl std::fmt::Display for GpuStage {
         match self {
             GpuStage::Sizing => write!(f, "checking its memory"),
             GpuStage::Tuning(at, all) => write!(f, "tuning kernels, {at} of {all}"),
-            GpuStage::Compiling(at, all) => write!(f, "compiling kernels, {at} of {all}"),
+            GpuStage::Compiling => write!(f, "compiling kernels"),
             GpuStage::Testing => write!(f, "running its self-test"),
             GpuStage::Loading => write!(f, "loading the base model"),
         }
@@ -79,30 +78,11 @@ impl GpuEngine {
         if !(on.share > 0.0 && on.share <= 1.0) {
             return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
         }
-        // Zeroth-order methods subtract losses, which needs f32.
-        let is_wanted = cooperative::is_allowed()
-            && options.optimizer != Optimizer::None
-            && shape.shape().language().is_some();
-        let is_tried = is_wanted && Cooperative::of(&adapter::choose(&on.adapter, false)?.0).is_some();
-        GpuEngine::with_fallback(is_tried, |with_units| {
-            let open = |is_trial| Gpu::open(on, with_units, is_trial);
-            let made = GpuEngine::fitting(open, shape, options, base, budget, report);
-            // Cancelled work looks like a fault of the GPU.
-            ending::check().and(made)
-        })
-    }
-
-    /// Makes an engine with matrix units if asked to, and one without them if the GPU then fails.
-    pub(super) fn with_fallback(
-        with_units: bool,
-        make: impl Fn(bool) -> Result<GpuEngine, EngineError>,
-    ) -> Result<GpuEngine, EngineError> {
-        match make(with_units) {
-            Err(EngineError::Gpu(fault)) if with_units => {
-                Ok(GpuEngine { cooperative_fault: Some(fault), ..make(false)? })
-            }
-            made => made,
-        }
+        let on = on.clone().for_training(shape.shape(), options.optimizer);
+        let made =
+            GpuEngine::fitting(|is_trial| Gpu::open(&on, is_trial), shape, options, base, budget, report);
+        // Cancelled work looks like a fault of the GPU.
+        ending::check().and(made)
     }
 
     /// Makes an engine with the fastest size that fits. `open` gives a device that keeps to the driver's memory budget for a
@@ -117,7 +97,7 @@ impl GpuEngine {
     ) -> Result<GpuEngine, EngineError> {
         report(GpuStage::Sizing);
         let mut sizes = sizing::preferred(sizing::sizes(&*open(true)?, shape, options, base)?, budget);
-        let Size { sequences, keep, products, memory, .. } = loop {
+        let Size { sequences, keep, jobs, memory, .. } = loop {
             let size = sizes.remove(0);
             // A device that ran out of memory may be unusable, so each trial has a new one.
             match size.try_on(&*open(true)?, budget) {
@@ -127,8 +107,11 @@ impl GpuEngine {
             }
         };
         let gpu = open(false)?;
-        gpu.tiles().report_to(report, products);
-        let mut engine = GpuEngine::allocated_for(&gpu, shape.clone(), options, sequences, keep, base)?;
+        gpu.tuner().into_iter().for_each(|mut tuner| tuner.report_to(report, jobs));
+        let allocate =
+            |gpu: &Arc<Gpu>| GpuEngine::allocated_for(gpu, shape.clone(), options, sequences, keep, base);
+        gpu.precompile(|rehearsing| allocate(rehearsing).map(|_| report(GpuStage::Compiling)))?;
+        let mut engine = allocate(&gpu)?;
         report(GpuStage::Testing);
         let monitor = Some(Box::new(self_test::run(&gpu, shape, options.optimizer)?));
         if let Some(base) = base {
@@ -138,15 +121,26 @@ impl GpuEngine {
         Ok(GpuEngine { monitor, memory, ..engine })
     }
 
+    /// Whether its products read their operands in f16.
+    #[must_use]
+    pub fn is_f16(&self) -> bool {
+        self.gpu.f16
+    }
+
+    /// Whether it has gone from f16 to f32, because values were not finite.
+    #[must_use]
+    pub fn has_widened(&self) -> bool {
+        self.has_widened
+    }
+
     /// Says in words whether cooperative matrices are used, or why not.
     #[must_use]
     pub fn cooperative_matrices(&self) -> String {
-        let products = self.step().filter(|dispatch| dispatch.name == Tile::Cooperative.name()).count();
-        match (self.gpu.cooperative, &self.cooperative_fault) {
-            (Some(Cooperative { unit, .. }), _) => format!("{unit} x {unit}, used for {products} products"),
-            (None, Some(fault)) => format!("not used, after this error with them: {fault}"),
-            (None, None) if cooperative::is_allowed() => "not available for this GPU or session".into(),
-            (None, None) => "turned off".into(),
+        let products = self.program.step().filter(|dispatch| dispatch.name == Tile::ON_UNITS).count();
+        match self.gpu.cooperative {
+            _ if self.has_widened => "not used, because values exceed the range of float16".into(),
+            Some(Cooperative { unit, .. }) => format!("{unit} x {unit}, used for {products} products"),
+            None => "turned off, or not available for this GPU or session".into(),
         }
     }
 }

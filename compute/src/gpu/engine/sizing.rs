@@ -1,14 +1,14 @@
 //! Chooses the size of a pass from the memory that its buffers would take. Nothing is compiled for that.
 
 use super::*;
-use crate::gpu::array::{Memory, footprint};
+use crate::gpu::array::footprint;
 
 /// A pass of this many tokens times the model's width should fill the largest GPUs. This has not been measured.
 const PASS_VALUES: usize = 8192 * 768;
 /// With fewer tokens than this, reading the weights and adding up the gradients would slow a pass down.
 const MIN_PASS_TOKENS: usize = 2048;
-/// Buffers that come later: three for staging, two for the partial sums of tuned products, and one for the self-test.
-const RESERVE: [u64; 6] = [16 << 20; 6];
+/// Buffers that come later: three for staging, four for the partial sums of tuned products, and one for the self-test.
+const RESERVE: [u64; 8] = [16 << 20; 8];
 
 /// The bytes of the system's memory that a GPU may use if it has none of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +53,8 @@ pub(super) struct Size {
     pub keep: Keep,
     /// The bytes of each buffer.
     pub buffers: Vec<u64>,
-    /// The number of product sizes, each of which is tuned.
-    pub products: usize,
+    /// The number of jobs for the tuner.
+    pub jobs: usize,
     pub memory: GpuMemory,
 }
 
@@ -65,8 +65,15 @@ pub(super) fn samples_per_pass(shape: &Shape, batch: usize) -> usize {
     batch.div_ceil(batch.div_ceil(most.max(1)))
 }
 
-/// The sizes that keep to the driver's limits on buffers, the fastest first: the micro-batch is halved, and activation
-/// checkpointing comes last. There is at least one.
+/// The next pass that needs less memory: the micro-batch is halved, and activation checkpointing comes last.
+pub(super) fn smaller(sequences: usize, keep: Keep) -> Option<(usize, Keep)> {
+    match sequences {
+        2.. => Some((sequences.div_ceil(2), keep)),
+        _ => (keep == Keep::Everything).then_some((1, Keep::Blocks)),
+    }
+}
+
+/// The sizes that keep to the driver's limits on buffers, the fastest first. There is at least one.
 pub(super) fn sizes(
     gpu: &Gpu,
     shape: &TrainedShape,
@@ -79,18 +86,16 @@ pub(super) fn sizes(
     let mut next = Some((samples_per_pass(shape.shape(), options.batch), keep));
     let mut sizes = Vec::new();
     while let Some((sequences, keep)) = next {
-        next = match sequences {
-            2.. => Some((sequences.div_ceil(2), keep)),
-            _ => (keep == Keep::Everything).then_some((1, Keep::Blocks)),
-        };
-        let counting = gpu.with(|gpu| gpu.memory = Memory::counting().into());
+        next = smaller(sequences, keep);
+        let counting = gpu.rehearsing();
         match GpuEngine::allocated_for(&counting, shape.clone(), options, sequences, keep, base) {
             Err(EngineError::Gpu(GpuError::TooSmall { .. })) if next.is_some() => continue,
             counted => drop(counted?),
         }
         let buffers = [counting.buffer_sizes().as_slice(), &RESERVE].concat();
         let memory = GpuMemory { is_shared: gpu.is_shared, bytes: footprint(&buffers), least: 0, ample: 0 };
-        sizes.push(Size { sequences, keep, buffers, products: counting.tiles().products(), memory });
+        let jobs = counting.rehearse(|rehearsal| rehearsal.jobs.len()).unwrap_or(0);
+        sizes.push(Size { sequences, keep, buffers, jobs, memory });
     }
     Ok(sizes)
 }

@@ -29,6 +29,8 @@ pub(super) const MLP: MlpShape = MlpShape { inputs: 13, hidden: 30, layers: 2, c
 
 /// Relative to 1 + the value, of losses, and of gradients over the largest of them; the largest error found is 3e-6.
 const TOLERANCE: f32 = 1e-5;
+/// Norms of small heads make differences larger: the largest found is 3e-5.
+const WITH_HEAD_NORMS: f32 = 1e-4;
 
 /// Samples with something to learn.
 pub(super) fn samples(shape: &Shape, step: u64, count: usize) -> Gathered {
@@ -89,7 +91,7 @@ fn same_loss_and_gradient(gpu: &Arc<Gpu>, shape: Shape) {
     near_loss_and_gradient(gpu, shape, TOLERANCE);
 }
 
-fn near_loss_and_gradient(gpu: &Arc<Gpu>, shape: Shape, tolerance: f32) {
+pub(super) fn near_loss_and_gradient(gpu: &Arc<Gpu>, shape: Shape, tolerance: f32) {
     // The head has rows for more than one part where its table is in slices.
     let options = EngineOptions { threads: 1, batch: 5, optimizer: Optimizer::default() };
     let (mut cpu, mut there) = engines(gpu, shape, options, 3.0);
@@ -139,8 +141,11 @@ fn every_setting_has_the_loss_and_the_gradient_of_the_cpu_engine() {
             ..plain
         },
     ] {
-        // Norms of small heads make differences larger: the largest found is 3e-5.
-        near_loss_and_gradient(gpu(), shape.into(), if shape.head_norms { 1e-4 } else { TOLERANCE });
+        near_loss_and_gradient(
+            gpu(),
+            shape.into(),
+            if shape.head_norms { WITH_HEAD_NORMS } else { TOLERANCE },
+        );
     }
     for family in [Family::Gpt(GptShape { context: 21, ..GPT }), Family::Decoder(plain)] {
         same_loss_and_gradient(gpu(), LanguageShape { window: 16, ..LanguageShape::whole(family) }.into());
@@ -151,18 +156,13 @@ fn every_setting_has_the_loss_and_the_gradient_of_the_cpu_engine() {
 fn adapters_have_the_loss_and_the_gradient_of_the_cpu_engine() {
     let adapters = Some(Adapters { rank: 4, alpha: 8 });
     let decoder = DecoderShape { head_norms: true, hidden: 48, ..LLAMA.into() };
-    for family in [Family::Gpt(GPT), Family::Decoder(decoder)] {
-        same_loss_and_gradient(gpu(), LanguageShape { window: 16, adapters, family }.into());
+    for (family, tolerance) in [
+        (Family::Gpt(GPT), TOLERANCE),
+        (Family::Decoder(decoder), WITH_HEAD_NORMS),
+        (Family::Decoder(LLAMA.into()), TOLERANCE),
+    ] {
+        near_loss_and_gradient(gpu(), LanguageShape { window: 16, adapters, family }.into(), tolerance);
     }
-}
-
-/// f16 activations have 11 significant bits. The largest errors seen are 5e-5 in a loss and 1.4e-3 in a gradient.
-#[test]
-fn activations_of_16_bits_bring_a_loss_and_a_gradient_near_to_those_of_the_cpu_engine() {
-    for shape in [GPT.into(), LLAMA.into()] {
-        near_loss_and_gradient(&gpu().with_f16(), shape, 2e-3);
-    }
-    near_loss_and_gradient(&gpu().binding(64 * 32 * 4).with_f16(), GPT.into(), 2e-3);
 }
 
 /// Some drivers bind at most 128 MiB, which is less than GPT-2's token embedding.
@@ -248,13 +248,6 @@ fn a_gpt_learns_as_on_the_cpu_engine() {
 fn a_llama_learns_as_on_the_cpu_engine() {
     same_curve(LLAMA.into(), Optimizer::default(), 4e-3, 20);
     same_curve(LLAMA.into(), muon(), 4e-3, 8);
-}
-
-#[test]
-fn models_with_activations_of_16_bits_learn_as_on_the_cpu_engine() {
-    let gpu = gpu().with_f16();
-    same_curve_on(&gpu, GPT.into(), Optimizer::default(), 4e-3, 50);
-    same_curve_on(&gpu, LLAMA.into(), Optimizer::default(), 4e-3, 20);
 }
 
 #[test]

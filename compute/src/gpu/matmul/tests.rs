@@ -4,7 +4,9 @@ use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::cpu::mlp::{relu, relu_backward};
 use crate::cpu::reduce::{add_bias, add_column_sums};
 use crate::gpu::Array;
-use crate::gpu::testing::{array, assert_close, cooperative, emulating, gpu, random, values};
+use crate::gpu::adapters::upload_packed;
+use crate::gpu::testing::{array, assert_close, cooperative, emulating, gpu, halves, random, values};
+use crate::huggingface::{Packing, Quantization};
 
 /// Products differ by the order of their sums: relative to 1 + the value, at a depth of up to 300 and inputs in [-1, 1]. The
 /// largest difference found is 4e-6.
@@ -24,6 +26,20 @@ fn expected(product: Product, a: &[f32], b: &[f32]) -> Vec<f32> {
     };
     multiply(&mut out, columns, Write::Replace, 1.0, a, b);
     out
+}
+
+impl Product {
+    fn dispatch_with(
+        self,
+        gpu: &Gpu,
+        tiling: Tiling,
+        a: View<'_>,
+        b: View<'_>,
+        epilogue: Epilogue<'_>,
+    ) -> Dispatch {
+        let job = Multiplication { product: self, operands: [a, b], thin: None, epilogue };
+        job.dispatch(gpu, tiling, &job.buffers())
+    }
 }
 
 fn run(dispatch: &Dispatch) {
@@ -78,7 +94,7 @@ fn operands_and_results_may_have_16_bits() {
     let one: Vec<f32> = (0..68 * 68).map(|place| f32::from(place % 69 == 0)).collect();
     let x: Vec<f32> = random(1, 70 * 68).iter().map(|value| 1e3 * value).collect();
     let (there, one, back) = (array(&x), array(&one), array(&x));
-    let halves = gpu().with_f16().activations("halves", x.len());
+    let halves = gpu().with_f16().operands("halves", x.len());
     for (from, into) in [(&there, &halves), (&halves, &back)] {
         let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
         run(&product.dispatch(gpu(), from.all(), one.all(), epilogue));
@@ -113,7 +129,7 @@ fn a_batch_is_products_one_behind_the_other() {
     let product = Product { batch: 3, ..Product::new(20, 12, 8) };
     let (a, b) = (random(1, 3 * 20 * 8), random(2, 3 * 8 * 12));
     let into = array(&vec![0.0_f32; 3 * 20 * 12]);
-    let epilogue = Epilogue::Add { into: into.all(), scale: 1.0 };
+    let epilogue = Epilogue::Add { into: into.all() };
     run(&product.dispatch(gpu(), array(&a).all(), array(&b).all(), epilogue));
     let found = values(&into, 3 * 20 * 12);
     for index in 0..3 {
@@ -239,70 +255,149 @@ fn eighths(seed: u64, len: usize) -> Vec<f32> {
     random(seed, len).iter().map(|value| (8.0 * value).round() / 8.0).collect()
 }
 
-fn computed(gpu: &Gpu, tiling: Tiling, product: Product, a: &[f32], b: &[f32]) -> Vec<f32> {
-    let into = array(&vec![f32::NAN; product.batch * product.rows * product.columns]);
-    let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
-    run(&product.dispatch_with(gpu, tiling, array(a).all(), array(b).all(), epilogue));
-    values(&into, into.len())
+/// The device with the tiles that a real GPU gets.
+fn as_real(gpu: &Gpu) -> std::sync::Arc<Gpu> {
+    gpu.with(|gpu| gpu.adapter.software = false)
+}
+
+/// The values in the number type that this device's products read.
+fn operand(gpu: &Gpu, values: &[f32]) -> Array {
+    if gpu.f16 { halves(values) } else { array(values) }
+}
+
+fn default_tiling(gpu: &Gpu, product: Product) -> Tiling {
+    let tiling = product.tilings(gpu, gpu.f16)[0];
+    assert_eq!(matches!(tiling.tile, Tile::Units(..)), gpu.cooperative.is_some(), "{product:?}");
+    tiling
+}
+
+/// Checks a product to the bit. One with a transposed a comes with the sums of that, and any other with a thin product of this depth.
+fn check(gpu: &Gpu, tiling: Tiling, product: Product, thin_depth: usize) {
+    let Product { rows, columns, depth, .. } = product;
+    let (a, b) = (eighths(1, rows * depth), eighths(2, depth * columns));
+    let thin = Product { b_transposed: thin_depth % 8 == 4, ..Product::new(rows, columns, thin_depth) };
+    let (thin_a, thin_b) = (eighths(3, rows * thin_depth), eighths(4, thin_depth * columns));
+    let there = [&a, &b, &thin_a, &thin_b].map(|values| operand(gpu, values));
+    let [into, sums] = [rows * columns, rows].map(|len| array(&vec![f32::NAN; len]));
+    let job = Multiplication {
+        product,
+        operands: [there[0].all(), there[1].all()],
+        thin: (thin_depth > 0).then(|| Thin {
+            operands: [there[2].all(), there[3].all()],
+            depth: thin_depth,
+            b_transposed: thin.b_transposed,
+        }),
+        epilogue: match product.a_transposed {
+            true => Epilogue::WithRowSums { into: into.all(), sums: sums.all() },
+            false => Epilogue::Replace { into: into.all(), scale: 1.0 },
+        },
+    };
+    gpu.run([&job.dispatch(gpu, tiling, &job.buffers())]);
+    gpu.wait().unwrap();
+    let mut all = expected(product, &a, &b);
+    if thin_depth > 0 {
+        crate::cpu::reduce::add(&mut all, &expected(thin, &thin_a, &thin_b));
+    }
+    assert!(values(&into, rows * columns) == all, "{product:?}, {tiling:?}");
+    if product.a_transposed {
+        let mut expected = vec![0.0; rows];
+        add_column_sums(&a, &mut expected);
+        assert_eq!(values(&sums, rows), expected, "{product:?}, {tiling:?}");
+    }
 }
 
 #[test]
-fn a_split_depth_and_some_columns_of_an_operand_give_the_same_product() {
-    let gpu = cooperative();
-    for (product, tile) in [
-        (Product::new(37, 8, 780), Tile::Floats(32)),
-        (Product::new(68, 12, 780).a_transposed().b_transposed(), Tile::Floats(64)),
-        (Product::new(20, 12, 780).b_transposed(), Tile::Cooperative),
+fn a_split_depth_and_a_thin_product_give_the_same_sums() {
+    for (gpu, product, thin) in [
+        (gpu().clone(), Product::new(37, 8, 780), 36),
+        (gpu().clone(), Product::new(37, 8, 20).b_transposed(), 8),
+        (gpu().clone(), Product::new(68, 12, 777).a_transposed(), 0),
+        (cooperative(), Product::new(21, 8, 776), 12),
     ] {
-        let (tiling, [rows, columns]) = (Tiling { tile, is_split: true }, product.stored_a());
-        assert_eq!(product.splits(&gpu, tiling), 3);
-        let (a, b) = (eighths(1, rows * columns), eighths(2, 780 * product.columns));
-        let wider: Vec<f32> =
-            a.chunks(columns).flat_map(|row| [&[f32::NAN; 8], row, &[f32::NAN; 4]].concat()).collect();
-        let found = computed(&gpu, tiling, product.a_within(8, columns + 12), &wider, &b);
-        assert_eq!(found, expected(product, &a, &b), "{product:?}");
+        check(&gpu, Tiling { splits: 3, ..default_tiling(&gpu, product) }, product, thin);
     }
 }
 
 #[test]
 fn a_symmetric_product_is_complete() {
+    let gpu = cooperative();
+    check_symmetric(&gpu, |product| {
+        vec![Tiling::whole(Tile::Floats(32)), Tiling::whole(Tile::Floats(128)), default_tiling(&gpu, product)]
+    });
+}
+
+fn check_symmetric(gpu: &Gpu, tilings: impl Fn(Product) -> Vec<Tiling>) {
     let product = Product { batch: 2, is_symmetric: true, ..Product::new(140, 140, 8).b_transposed() };
     let x = eighths(1, 2 * 140 * 8);
     let both: Vec<f32> = x.chunks(140 * 8).flat_map(|x| expected(product, x, x)).collect();
-    for tile in [Tile::Floats(32), Tile::Floats(128), Tile::Cooperative] {
-        assert_eq!(computed(&cooperative(), Tiling::whole(tile), product, &x, &x), both, "{tile:?}");
+    let there = halves(&x);
+    for tiling in tilings(product) {
+        let into = halves(&vec![f32::NAN; both.len()]);
+        run(&product.dispatch_with(
+            gpu,
+            tiling,
+            there.all(),
+            there.all(),
+            Epilogue::Replace { into: into.all(), scale: 1.0 },
+        ));
+        assert!(values(&into, both.len()) == both, "{tiling:?}");
     }
 }
 
 #[test]
-fn cooperative_products_are_right_for_both_units_and_any_number_of_subgroups() {
-    let plain = Product::new(132, 136, 36);
-    let (a, b) = (eighths(1, 132 * 36), eighths(2, 36 * 136));
-    for (unit, subgroups, product) in
-        [(16, 4, plain), (16, 8, plain.a_transposed().b_transposed()), (8, 16, plain.a_transposed())]
-    {
-        let found = computed(&emulating(unit, subgroups), Tiling::whole(Tile::Cooperative), product, &a, &b);
-        assert_eq!(found, expected(product, &a, &b), "{subgroups} subgroups with matrices of {unit}");
+fn matrix_units_are_right_at_odd_sizes_for_both_units_and_several_sizes_of_subgroups() {
+    for (unit, lanes, product, thin) in [
+        (16, 32, Product::new(67, 20, 72).b_transposed(), 8),
+        (16, 64, Product::new(72, 24, 69).a_transposed(), 0),
+        (8, 32, Product::new(35, 24, 40), 0),
+    ] {
+        let gpu = as_real(&emulating(unit, lanes));
+        check(&gpu, default_tiling(&gpu, product), product, thin);
     }
 }
 
 #[test]
-fn cooperative_products_scale_operands_that_are_outside_the_range_of_f16() {
-    let (product, tiling) = (Product::new(68, 8, 100).a_transposed(), Tiling::whole(Tile::Cooperative));
-    let b: Vec<f32> = random(2, 800).iter().map(|value| 1e6 * value).collect();
-    // The size of the first half of the depth, and of the second.
-    for sizes in [[1e-9, 1e-9], [0.0, 1e-20], [1e-12, 1e-5], [1.0, 500.0], [1.0, 3000.0], [1e9, 1.0_f32]] {
-        let mut a: Vec<f32> =
-            (0..).zip(random(1, 6800)).map(|(at, value)| sizes[at / 3400] * value).collect();
-        let relative = |values: Vec<f32>| {
-            values.iter().map(|value| value / 1e6 / sizes[0].max(sizes[1])).collect::<Vec<_>>()
-        };
-        let found = relative(computed(&cooperative(), tiling, product, &a, &b));
-        // Each of 100 terms is off by up to 2^-9, with a random sign.
-        assert_close(&found, &relative(expected(product, &a, &b)), 1e-2, &format!("{sizes:?}"));
-        for wrong in [f32::NAN, f32::INFINITY] {
-            a[68 * 70] = wrong;
-            assert!(!computed(&cooperative(), tiling, product, &a, &b)[0].is_finite());
+fn frozen_weights_are_decoded_while_their_tile_is_loaded() {
+    let (product, a) = (Product::new(5, 24, 40).b_transposed(), eighths(1, 5 * 40));
+    for packing in [
+        Packing::F32,
+        Packing::Bf16,
+        Packing::Quantized(Quantization::Int8),
+        Packing::Quantized(Quantization::Nf4),
+    ] {
+        let (gpu, mut b) = (cooperative(), random(2, 24 * 40));
+        let (frozen, into) =
+            (gpu.array_of("frozen", std::iter::once(0..b.len()), packing), array(&[f32::NAN; 5 * 24]));
+        upload_packed(&gpu, &frozen, &packing.round(&mut b));
+        let tiling = default_tiling(&gpu, product);
+        run(&product.dispatch_with(
+            &gpu,
+            tiling,
+            halves(&a).all(),
+            frozen.all(),
+            Epilogue::Replace { into: into.all(), scale: 1.0 },
+        ));
+        // Each of 40 terms is off by up to 2^-11, with a random sign.
+        assert_close(&values(&into, 5 * 24), &expected(product, &a, &b), 3e-3, &format!("{packing:?}"));
+    }
+}
+
+#[test]
+#[ignore = "compiles dozens of kernels; `./test long gpu-self-test` runs it"]
+fn every_variant_of_a_product_is_right() {
+    let scalars =
+        cooperative().with(|gpu| gpu.cooperative.iter_mut().for_each(|units| units.has_vectors = false));
+    let products = [
+        (Product::new(131, 268, 72).b_transposed(), 48),
+        (Product::new(131, 136, 520), 12),
+        (Product::new(136, 24, 531).a_transposed(), 0),
+        (Product::new(24, 136, 77).a_transposed(), 0),
+    ];
+    check_symmetric(&cooperative(), |product| product.tilings(&as_real(&cooperative()), true));
+    for (product, thin) in products {
+        check(&scalars, default_tiling(&scalars, product), product, thin);
+        for tiling in product.tilings(&as_real(&cooperative()), true) {
+            check(&cooperative(), tiling, product, thin);
         }
     }
 }

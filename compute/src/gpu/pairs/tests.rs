@@ -49,10 +49,11 @@ fn rope_rotates_queries_and_keys_and_their_gradients_back() {
     let epilogue = Epilogue::Rotary { into: qkv.all(), angles: angles.all(), heads };
     let forward = Product::new(rows, width, inputs).b_transposed().paired(pairs);
     let output_gradients = array(&random(3, rows * 48));
-    let firsts = array(&[0_u32; 14]);
+    let (firsts, ends) = (array(&[0_u32; 14]), array(&[7_u32; 14]));
     let passed = Passed {
         qkv: qkv.all(),
         firsts: firsts.all(),
+        ends: ends.all(),
         outputs: outputs.all(),
         logarithms: logarithms.all(),
         output_gradients: output_gradients.all(),

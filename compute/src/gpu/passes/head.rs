@@ -1,8 +1,9 @@
 //! The dispatches of the output head, and the gradients of the embeddings and norms.
 
 use super::{PassBuilder, Values};
+use crate::gpu::arrangement::Place;
 use crate::gpu::cross_entropy::CrossEntropy;
-use crate::gpu::embedding::{Embedding, Slice};
+use crate::gpu::embedding::Embedding;
 use crate::gpu::epilogue::Epilogue;
 use crate::gpu::kernel::in_a_row;
 use crate::gpu::matmul::Product;
@@ -13,74 +14,125 @@ use std::ops::Range;
 /// Logits that are in memory at once, in bytes: a large vocabulary's head runs in several parts.
 const HEAD_BYTES: usize = 256 << 20;
 
+/// The learned rows from `first` on, which the head takes at once.
+struct Block<'a> {
+    first: usize,
+    sizes: CrossEntropy,
+    normed: View<'a>,
+    logits: &'a Array,
+}
+
+impl Block<'_> {
+    fn logits_of(&self, tokens: &Range<usize>) -> View<'_> {
+        self.logits.part(self.sizes.rows * tokens.start, self.sizes.rows * tokens.len())
+    }
+}
+
 impl PassBuilder<'_> {
-    /// Rows of the head at once: a multiple of what can be bound.
+    /// Rows of the head at once: a multiple of what can be bound. The blocks are as even as possible.
     pub(super) fn head_rows(&self) -> usize {
-        let row = 4 * self.places.columns();
-        let most = HEAD_BYTES.min(4 * self.gpu.most_bound()) / row;
-        (most / Array::ALIGNMENT * Array::ALIGNMENT)
-            .clamp(Array::ALIGNMENT, self.rows().max(Array::ALIGNMENT))
+        let row = if self.gpu.f16 { 2 } else { 4 } * self.places.columns();
+        let most =
+            (HEAD_BYTES.min(4 * self.gpu.most_bound()) / row / Array::ALIGNMENT).max(1) * Array::ALIGNMENT;
+        self.rows().div_ceil(self.rows().div_ceil(most)).next_multiple_of(Array::ALIGNMENT)
     }
 
     /// Runs the head on the learned rows, in blocks of rows and slices of the vocabulary. It computes the losses and, with `gradient`, the
     /// gradients of the head's matrix and of the last norm's output, in `narrow`.
     pub(super) fn head(&self, values: &Values, gradient: bool) -> Vec<Dispatch> {
-        let (gpu, c, vocabulary) = (self.gpu, self.places.width, self.places.vocabulary);
-        let (table, added) = (self.places.head, self.token_rows().map(|rows| rows.places.head));
-        // The backward pass does not need these two buffers before the head is done.
-        let (normed, normed_gradient) = (&values.running, &values.wide);
-        let [learned_rows, places] = self.inputs.learned_rows();
+        // The backward pass does not need `running_operand` and `wide` before the head is done.
+        let ([learned_rows, places], normed) = (self.inputs.learned_rows(), &values.running_operand);
         let mut dispatches =
             vec![self.gather(learned_rows, &values.stages[2 * self.layers()].normed, normed)];
-        // A frozen table is widened again only if another slice has taken its place.
-        let mut latest: Option<Slice<'_>> = None;
-        let mut weights_of = |tokens: &Range<usize>, before: &mut Vec<Dispatch>| {
-            latest.take_if(|slice| slice.tokens != *tokens);
-            latest.get_or_insert_with(|| self.table(table, added, tokens.clone(), before)).rows
-        };
         for first in (0..self.rows()).step_by(self.head_rows()) {
-            let (rows, before) = (self.head_rows().min(self.rows() - first), dispatches.len());
-            let normed = normed.part(first * c, rows * c);
+            let (rows, c) = (self.head_rows().min(self.rows() - first), self.places.width);
+            let (vocabulary, columns) = (self.places.vocabulary, self.places.columns());
+            let sizes = CrossEntropy { rows, vocabulary, columns, slice: self.places.slice(self.gpu) };
+            let block =
+                Block { first, sizes, normed: normed.part(first * c, rows * c), logits: &values.logits };
             let (targets, nats) = (self.inputs.targets_of(first, rows), values.nats.part(first, rows));
-            let logits_of = |slice: &Range<usize>| values.logits.part(rows * slice.start, rows * slice.len());
-            for slice in self.slices() {
-                let (into, table) = (logits_of(&slice), weights_of(&slice, &mut dispatches));
-                let product = Product::new(rows, slice.len(), c).b_transposed();
-                dispatches.push(product.dispatch(gpu, normed, table, Epilogue::Replace { into, scale: 1.0 }));
-            }
-            let cross_entropy = CrossEntropy { rows, vocabulary, slice: self.places.slice(gpu) };
-            let logits = logits_of(&(0..self.places.columns()));
-            let losses = dispatches.len();
-            dispatches.push(cross_entropy.dispatch(gpu, logits, targets, nats, self.numbers, gradient));
-            for slice in self.slices().filter(|_| gradient) {
-                let (logits, place) = (logits_of(&slice), table.rows(&slice, c));
-                let into = part_of_sum(slice.start == 0, normed_gradient.part(first * c, rows * c));
-                let product = Product::new(rows, c, slice.len());
-                let table = weights_of(&slice, &mut dispatches);
-                dispatches.push(product.dispatch(gpu, logits, table, into));
-                if self.base.is_some() {
-                    continue;
-                }
-                let weights = Product::new(slice.len(), c, rows).a_transposed();
-                let into = part_of_sum(first == 0, place.of(self.gradients));
-                dispatches.push(weights.dispatch(gpu, logits, normed, into));
-            }
-            if let Some(token_rows) = self.token_rows().filter(|_| gradient) {
-                dispatches.push(token_rows.head_gradient(
-                    gpu,
-                    cross_entropy,
-                    logits,
-                    normed,
-                    first > 0,
-                    self.gradients,
-                ));
-            }
             // The first block and the losses always run, because they replace those of the previous pass.
             let least_rows = if first == 0 { 0 } else { first + 1 };
-            dispatches[before..].iter_mut().for_each(|dispatch| dispatch.least_rows = least_rows);
-            dispatches[losses].least_rows = 0;
+            let optional = |mut dispatch: Dispatch| {
+                dispatch.least_rows = least_rows;
+                dispatch
+            };
+            dispatches.extend(self.logits(values, &block).into_iter().map(optional));
+            dispatches.push(sizes.dispatch(
+                self.gpu,
+                block.logits_of(&(0..columns)),
+                targets,
+                nats,
+                self.numbers,
+                gradient,
+            ));
+            if gradient {
+                dispatches.extend(self.logits_backward(values, &block).into_iter().map(optional));
+            }
         }
-        dispatches.extend(gradient.then(|| self.gather(places, normed_gradient, &values.narrow)));
+        dispatches.extend(gradient.then(|| self.gather(places, &values.wide, &values.narrow)));
+        dispatches
+    }
+
+    fn logits(&self, values: &Values, block: &Block<'_>) -> Vec<Dispatch> {
+        let (gpu, rows, c) = (self.gpu, block.sizes.rows, self.places.width);
+        let product = |columns, table, into| {
+            Product::new(rows, columns, c).b_transposed().dispatch(
+                gpu,
+                block.normed,
+                table,
+                part_of_sum(true, into),
+            )
+        };
+        let of_slice = |slice: Range<usize>| {
+            product(
+                slice.len(),
+                self.matrix(values, self.places.head.rows(&slice, c)),
+                block.logits_of(&slice),
+            )
+        };
+        let mut dispatches: Vec<Dispatch> = self.slices().map(of_slice).collect();
+        if let Some(trained) = self.token_rows() {
+            let added = values.token_logits.part(0, rows * trained.padded());
+            dispatches.push(product(trained.padded(), trained.places.head.of(&values.weights), added));
+            dispatches.push(trained.scatter(
+                gpu,
+                block.sizes,
+                added,
+                block.logits_of(&(0..block.sizes.columns)),
+            ));
+        }
+        dispatches
+    }
+
+    /// From the gradient of a block's logits, those of its inputs in `wide` and of the head's trained rows.
+    fn logits_backward(&self, values: &Values, block: &Block<'_>) -> Vec<Dispatch> {
+        let (gpu, rows, c) = (self.gpu, block.sizes.rows, self.places.width);
+        let of_inputs = |logits: View<'_>, table, is_first| {
+            let into = part_of_sum(is_first, values.wide.part(block.first * c, rows * c));
+            Product::new(rows, c, logits.len / rows).dispatch(gpu, logits, table, into)
+        };
+        let of_table = |logits: View<'_>, place: Place| {
+            let into = part_of_sum(block.first == 0, place.of(self.gradients));
+            Product::new(logits.len / rows, c, rows).a_transposed().dispatch(gpu, logits, block.normed, into)
+        };
+        let mut dispatches = Vec::new();
+        for slice in self.slices() {
+            let (logits, place) = (block.logits_of(&slice), self.places.head.rows(&slice, c));
+            dispatches.push(of_inputs(logits, self.matrix(values, place), slice.start == 0));
+            dispatches.extend(self.base.is_none().then(|| of_table(logits, place)));
+        }
+        if let Some(trained) = self.token_rows() {
+            let (own, place) =
+                (values.token_logit_gradients.part(0, rows * trained.padded()), trained.places.head);
+            dispatches.push(trained.gather(
+                gpu,
+                block.sizes,
+                block.logits_of(&(0..block.sizes.columns)),
+                own,
+            ));
+            dispatches.extend([of_inputs(own, place.of(&values.weights), false), of_table(own, place)]);
+        }
         dispatches
     }
 
@@ -99,7 +151,7 @@ impl PassBuilder<'_> {
     pub(super) fn inputs_backward(&self, values: &Values) -> Vec<Dispatch> {
         let (gpu, running, gradients) = (self.gpu, values.running.all(), self.gradients);
         let norms = &self.places.norms;
-        let stride = norms[0].len.next_multiple_of(Array::ALIGNMENT);
+        let stride = norms[0].len.next_multiple_of(Array::F16_ALIGNMENT);
         let all = gradients.part(norms[0].offset, norms.len() * stride);
         let mut dispatches = Vec::new();
         for table in self.token_table(gradients) {
@@ -123,5 +175,5 @@ impl PassBuilder<'_> {
 
 /// The first part of a sum replaces what was there.
 fn part_of_sum(first: bool, into: View<'_>) -> Epilogue<'_> {
-    if first { Epilogue::Replace { into, scale: 1.0 } } else { Epilogue::Add { into, scale: 1.0 } }
+    if first { Epilogue::Replace { into, scale: 1.0 } } else { Epilogue::Add { into } }
 }

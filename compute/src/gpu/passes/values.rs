@@ -3,7 +3,9 @@
 use super::{Keep, PassBuilder};
 use crate::gpu::Array;
 use crate::gpu::pairs;
-use crate::gpu::places::{BlockPlaces, Form, Positions};
+use crate::gpu::places::{BlockPlaces, Dense, Form, Positions};
+use crate::huggingface::Packing;
+use std::collections::BTreeMap;
 
 /// The activations that a block keeps for its backward pass.
 #[derive(Clone)]
@@ -41,8 +43,21 @@ pub(super) struct StageValues {
     pub moments: Array,
 }
 
-/// Everything that a pass reads and writes beside the parameters.
+/// What the n LoRA adapters of a matrix need.
+pub(super) struct AdapterValues {
+    /// (R, n r): the values between their two matrices.
+    pub low: Array,
+    /// (outputs, n r): their matrices B on a diagonal, if there are several.
+    pub spread: Option<Array>,
+}
+
+/// Everything that a pass reads and writes beside the parameters. The residual stream and its gradient are in f32, and whatever
+/// a product reads has the device's number type.
 pub(super) struct Values {
+    /// The trained parameters in that type.
+    pub weights: Array,
+    /// By the place of their frozen matrix.
+    pub adapters: BTreeMap<usize, AdapterValues>,
     pub stages: Vec<StageValues>,
     pub blocks: Vec<BlockValues>,
     /// (T, D): rotary positions.
@@ -53,10 +68,15 @@ pub(super) struct Values {
     pub wide: Array,
     /// (R, C or H D): the gradient of a norm's output, or of attention's.
     pub narrow: Array,
-    /// (R, C): the head's input, and then the gradient of the residual stream.
+    /// (R, C): the gradient of the residual stream.
     pub running: Array,
-    /// (R, r): the values between a LoRA adapter's two matrices, or their gradient.
-    pub low: Array,
+    /// (R, C): the head's input, and then a copy of `running` for products.
+    pub running_operand: Array,
+    /// The gradient of any [`AdapterValues::low`].
+    pub low_gradient: Array,
+    /// (rows of the head at once, N): what the trained token rows add to their logits, and the gradient of those.
+    pub token_logits: Array,
+    pub token_logit_gradients: Array,
     /// (rows of the head at once, V)
     pub logits: Array,
     /// (R)
@@ -71,32 +91,47 @@ impl PassBuilder<'_> {
     pub(super) fn values(&self) -> Values {
         let (r, c, attention) = (self.rows(), self.places.width, self.attention());
         let array = |name, len| self.gpu.array(name, len);
-        let backward = |name, len| array(name, if self.keep == Keep::Latest { 0 } else { len });
+        let operands = |name, len| self.gpu.operands(name, len);
+        let backward = |len| if self.keep == Keep::Latest { 0 } else { len };
+        let (adapters, tokens) = (self.adapter_values(), self.token_rows().map_or(0, |rows| rows.padded()));
         let widest = self.places.blocks.iter().map(|block| block.expand.outputs.max(block.qkv.outputs)).max();
         let stages = self.stage_values();
         Values {
             blocks: self.block_values(),
             angles: self.angles(),
             still: self.still(),
-            wide: backward("wide", r * widest.unwrap_or(0).max(c)),
-            narrow: backward("narrow", r * c.max(self.places.heads * self.places.depth)),
-            running: array("running", r * c),
-            low: backward("low", r * self.base.map_or(0, |base| base.rank)),
-            logits: array("logits", self.head_rows() * self.places.columns()),
+            wide: operands("wide", backward(r * widest.unwrap_or(0).max(c))),
+            narrow: operands("narrow", backward(r * c.max(self.places.heads * self.places.depth))),
+            running: array("running", backward(r * c)),
+            running_operand: operands("running", r * c),
+            low_gradient: operands(
+                "low",
+                backward(adapters.values().map(|own| own.low.len()).max().unwrap_or(0)),
+            ),
+            token_logits: array("logits", self.head_rows() * tokens),
+            token_logit_gradients: operands("logits", backward(self.head_rows() * tokens)),
+            logits: operands("logits", self.head_rows() * self.places.columns()),
             nats: array("nats", r),
-            means: backward("means", attention.kept()),
-            shares: backward("shares", stages.len() * self.norm().shares()),
+            means: array("means", backward(attention.kept())),
+            shares: array("shares", backward(stages.len() * self.norm().shares())),
+            weights: match self.gpu.f16 {
+                true => self.gpu.array_of("weights", self.trained.ranges(), Packing::F16),
+                false => self.trained.clone(),
+            },
+            adapters,
             stages,
         }
     }
 
-    /// Allocates activations, in f16 if that is enabled. A forward-only engine always uses f32, because SPSA depends
-    /// on small differences between losses.
-    fn activations(&self, name: &'static str, len: usize) -> Array {
-        match self.keep {
-            Keep::Latest => self.gpu.array(name, len),
-            Keep::Everything | Keep::Blocks => self.gpu.activations(name, len),
-        }
+    fn adapter_values(&self) -> BTreeMap<usize, AdapterValues> {
+        let of = |dense: &Dense| {
+            let blocks = dense.adapters?.blocks;
+            let low = self.gpu.operands("low", self.rows() * blocks.width());
+            let spread =
+                (blocks.count > 1).then(|| self.gpu.operands("adapters", dense.outputs * blocks.width()));
+            Some((dense.weights.offset, AdapterValues { low, spread }))
+        };
+        self.places.blocks.iter().flat_map(BlockPlaces::products).filter_map(of).collect()
     }
 
     /// Stages that are not kept alternate between two buffers.
@@ -112,7 +147,7 @@ impl PassBuilder<'_> {
                 residual: or_new(free_residual.map(|stage| &stage.residual), &|| {
                     self.gpu.array("residual", r * c)
                 }),
-                normed: or_new(free.map(|stage| &stage.normed), &|| self.activations("normed", r * c)),
+                normed: or_new(free.map(|stage| &stage.normed), &|| self.gpu.operands("normed", r * c)),
                 moments: or_new(free.map(|stage| &stage.moments), &|| self.gpu.array("moments", 2 * r)),
             };
             stages.push(next);
@@ -122,7 +157,7 @@ impl PassBuilder<'_> {
 
     fn block_values(&self) -> Vec<BlockValues> {
         let (r, kept) = (self.rows(), self.attention().kept());
-        let array = |name, len| self.activations(name, len);
+        let array = |name, len| self.gpu.operands(name, len);
         let mut blocks: Vec<BlockValues> = Vec::new();
         for places @ BlockPlaces { qkv, projection, expand, contract, .. } in &self.places.blocks {
             let block = match blocks.last() {
@@ -146,8 +181,7 @@ impl PassBuilder<'_> {
                     active: match (contract.form, before) {
                         // SwiGLU's backward pass computes it again: one array serves all blocks.
                         (Form::Transposed { .. }, Some(before)) => before.active.clone(),
-                        (Form::Transposed { .. }, None) => self.gpu.array("active", r * contract.inputs),
-                        (Form::Biased(_), _) => array("active", r * contract.inputs),
+                        _ => array("active", r * contract.inputs),
                     },
                 },
             };

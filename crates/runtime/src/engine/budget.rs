@@ -167,12 +167,14 @@ impl Budget {
             return None;
         }
         let (trained, is_auto) = (trained_shape_of(&manifest.model), compute.device == Device::Auto);
-        if !gpu_driver::find(compute.device_for(trained.shape())).ok()??.is_shared {
+        let gpu = gpu_driver::find(compute.device_for(trained.shape())).ok()??;
+        if !gpu.is_shared {
             return Some(on_gpu(manifest, GpuMemory::default()));
         }
         let (options, budget) = (options_of(manifest, 1), self.for_gpu(node_bytes(manifest)));
         let base = manifest.origin.base().map(|file| file.length);
-        let memory = GpuEngine::estimate_shared(&trained, options, compute.gpu_f16, base, budget).ok()?;
+        let f16 = compute.gpu_options(trained.shape(), options.optimizer).uses_f16(gpu.has_matrix_units);
+        let memory = GpuEngine::estimate_shared(&trained, options, f16, base, budget).ok()?;
         (!is_auto || budget.allows(memory)).then(|| on_gpu(manifest, memory))
     }
 }

@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use driftless_compute::huggingface::MappedModel;
 use driftless_compute::{
-    AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape, SharedBudget,
-    TrainedShape,
+    AdapterChoice, CpuEngine, DetectedGpu, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions,
+    Optimizer, Shape, SharedBudget, TrainedShape,
 };
 use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
 
 use super::advice::has_nvidia_device;
-use super::gpu_driver::{self, DriverError};
+use super::gpu_driver::{self, DriverError, Fallback};
 use super::preparation;
 
 const NO_VULKAN: &str = "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
@@ -24,7 +24,7 @@ const NO_VULKAN: &str = "an NVIDIA GPU is present, but has no Vulkan driver; tra
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Device {
-    /// A GPU if there is one and it supports the language model; otherwise the CPU.
+    /// The first GPU that can train the language model, unless it is integrated and slower than the CPU.
     #[default]
     Auto,
     /// The CPU.
@@ -131,8 +131,10 @@ pub struct Compute {
     pub threads: usize,
     /// Limit on GPU utilization.
     pub gpu_share: Share,
-    /// Whether the GPU stores activations in float16.
-    pub gpu_f16: bool,
+    /// Whether a GPU's products read float16. By default they do on its matrix units.
+    pub gpu_f16: Option<bool>,
+    /// Whether a GPU may use its matrix units.
+    pub matrix_units: bool,
     /// The file that caches the GPU's autotuned tile sizes.
     pub tiles: Option<PathBuf>,
 }
@@ -140,7 +142,14 @@ pub struct Compute {
 impl Compute {
     /// The CPU with this many threads.
     pub fn cpu(threads: usize) -> Compute {
-        Compute { device: Device::Cpu, threads, gpu_share: Share::WHOLE, gpu_f16: false, tiles: None }
+        Compute {
+            device: Device::Cpu,
+            threads,
+            gpu_share: Share::WHOLE,
+            gpu_f16: None,
+            matrix_units: true,
+            tiles: None,
+        }
     }
 
     /// Checks that the selected device can train the model.
@@ -154,42 +163,54 @@ impl Compute {
         }
     }
 
+    /// How a GPU would train this model at best.
+    pub fn gpu_options(&self, shape: &Shape, optimizer: Optimizer) -> GpuOptions {
+        let (share, f16, tiles) = (f32::from(self.gpu_share.0) / 100.0, self.gpu_f16, self.tiles.clone());
+        GpuOptions { share, f16, matrix_units: self.matrix_units, tiles, ..GpuOptions::default() }
+            .for_training(shape, optimizer)
+    }
+
     /// An engine on the chosen device, for a model that may have trained token rows and a frozen base.
-    pub(crate) fn engine_for(
+    pub(super) fn engine_for(
         &self,
         trained: TrainedShape,
         options: EngineOptions,
         base: Option<MappedModel>,
         budget: SharedBudget,
+        fallback: &mut Fallback,
     ) -> Result<Engine, EngineError> {
-        let shape = *trained.shape();
-        let on_gpu = |adapter: &AdapterChoice| {
-            let share = f32::from(self.gpu_share.0) / 100.0;
-            let on =
-                GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
-            preparation::publishing(|report| {
-                GpuEngine::start(&trained, options, &on, base.as_ref(), budget, report)
-            })
+        let device = self.device_for(trained.shape());
+        let start = |gpu: &DetectedGpu, on: &GpuOptions| {
+            let started = preparation::publishing(|report| {
+                GpuEngine::start(&trained, options, on, base.as_ref(), budget, report)
+            });
+            let engine = started.map_err(DriverError::Failed)?;
+            if gpu.is_shared && *device == Device::Auto { faster_than_the_cpu(engine) } else { Ok(engine) }
         };
-        let device = self.device_for(&shape);
-        match gpu_driver::open(device, self.dir(), |gpu| on_gpu(&AdapterChoice::Number(gpu.adapter.number))) {
-            Ok(Some(engine)) => {
-                say(&engine);
+        let (engine, mut refusals) = match gpu_driver::allowed(device) {
+            Ok(gpus) => {
+                fallback.first(&gpus, &self.gpu_options(trained.shape(), options.optimizer), |gpu, on| {
+                    gpu_driver::open(gpu, on, self.dir(), || start(gpu, on))
+                })
+            }
+            Err(DriverError::Failed(error)) => return Err(error.into()),
+            Err(DriverError::Crash(reason) | DriverError::Slow(reason)) => {
+                (None, vec![DriverError::Crash(reason)])
+            }
+        };
+        match (engine, refusals.pop()) {
+            (Some(engine), refusal) => {
+                say(&engine, refusal);
                 return Ok(engine.into());
             }
-            Ok(None) if *device == Device::Cpu => {}
-            Ok(None) if has_nvidia_device() => gpu_driver::warn_of_fallback(NO_VULKAN.into()),
-            Ok(None) => tracing::info!("no GPU was found; training on the CPU"),
+            (None, None) if *device == Device::Cpu => {}
+            (None, None) if has_nvidia_device() => gpu_driver::warn_of_fallback(NO_VULKAN.into()),
+            (None, None) => tracing::info!("no GPU was found; training on the CPU"),
             // The node is stopping, and closes the session in order with any engine.
-            Err(DriverError::Failed(EngineError::Ending)) => {}
-            // Even with `--device gpu`, since a service would otherwise restart without end.
-            Err(DriverError::Crash(reason)) => {
-                gpu_driver::warn_of_fallback(format!("training on the CPU, because {reason}"))
-            }
-            Err(DriverError::Failed(error)) if *device == Device::Auto => {
-                gpu_driver::warn_of_fallback(format!("{error}; training on the CPU instead"));
-            }
-            Err(DriverError::Failed(error)) => return Err(error),
+            (None, Some(DriverError::Failed(EngineError::Ending))) => {}
+            // A crash is no error even with `--device gpu`, since a service would otherwise restart without end.
+            (None, Some(DriverError::Failed(error))) if *device != Device::Auto => return Err(error),
+            (None, Some(last)) => explain("on the CPU", refusals.into_iter().chain([last])),
         }
         let mut engine = CpuEngine::new(trained, options)?;
         base.into_iter().for_each(|base| engine.map_base(base.into()));
@@ -210,10 +231,41 @@ impl Compute {
     }
 }
 
-fn say(engine: &GpuEngine) {
+/// Most desktop CPUs have a GPU that is far slower than they are.
+fn faster_than_the_cpu(mut engine: GpuEngine) -> Result<GpuEngine, DriverError<EngineError>> {
+    match engine.speedup_over_cpu().map_err(DriverError::Failed)? {
+        Some(speedup) if speedup < 1.0 => Err(DriverError::Slow(format!(
+            "the CPU is {:.1} times as fast as {}",
+            1.0 / speedup,
+            engine.adapter().name
+        ))),
+        _ => Ok(engine),
+    }
+}
+
+/// Says why training happens `place`. That is a warning, unless the GPUs are merely slow.
+fn explain(place: &str, refusals: impl IntoIterator<Item = DriverError<EngineError>>) {
+    let mut has_failed = false;
+    let mut reasons = Vec::from_iter(refusals.into_iter().map(|refusal| {
+        has_failed |= !matches!(refusal, DriverError::Slow(_));
+        match refusal {
+            DriverError::Crash(reason) | DriverError::Slow(reason) => reason,
+            DriverError::Failed(error) => error.to_string(),
+        }
+    }));
+    reasons.dedup();
+    let text = format!("training {place}, because {}", reasons.join(". Also, "));
+    if has_failed { gpu_driver::warn_of_fallback(text) } else { tracing::info!("{text}") }
+}
+
+fn say(engine: &GpuEngine, refusal: Option<DriverError<EngineError>>) {
     let bytes = engine.memory().bytes;
     let adapter = engine.adapter();
-    tracing::info!("training on {}, using {} MB of GPU memory", adapter.name, bytes.div_ceil(1_000_000));
+    let place = format!("on {} in {}", adapter.name, if engine.is_f16() { "float16" } else { "float32" });
+    tracing::info!("training {place}, using {} MB of GPU memory", bytes.div_ceil(1_000_000));
+    if refusal.is_some() {
+        explain(&place, refusal);
+    }
     tracing::info!("cooperative matrices: {}", engine.cooperative_matrices());
     if adapter.software {
         tracing::warn!(

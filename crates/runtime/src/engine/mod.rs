@@ -42,6 +42,7 @@ use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 use crate::store::{EngineFiles, StoreError};
 use budget::{Budget, Claim};
 use device::Compute;
+use gpu_driver::Fallback;
 use worker::other;
 
 pub use driftless_engine_config::shape_of;
@@ -98,8 +99,9 @@ pub(crate) struct TrainerEngine {
     /// A GPU engine that replaces this one gets the same budget.
     gpu_budget: SharedBudget,
     _claim: Arc<Claim>,
-    /// The GPU was lost, and no step has succeeded since.
-    gpu_lost: bool,
+    fallback: Fallback,
+    /// Whether the GPU engine's change to float32 has been reported.
+    has_widened: bool,
     schedule: LearningRates,
     /// The next sample of private data, which has no leases.
     own: u64,
@@ -173,7 +175,8 @@ impl TrainerEngine {
         let gpu_budget = budget.for_gpu(budget::node_bytes(manifest));
         let trained = trained_shape_of(&charter.manifest.model);
         let mapped = map_base(base.as_deref(), trained.shape())?;
-        let mut engine = compute.engine_for(trained, options_of(manifest, threads), mapped, gpu_budget)?;
+        let (options, mut fallback) = (options_of(manifest, threads), Fallback::default());
+        let mut engine = compute.engine_for(trained, options, mapped, gpu_budget, &mut fallback)?;
         if let Engine::Cpu(engine) = &mut engine
             && trains
             && budget.for_activations(manifest, compute.threads) > 0
@@ -190,7 +193,8 @@ impl TrainerEngine {
             compute: compute.clone(),
             gpu_budget,
             _claim: Claim::new(charter.session, need),
-            gpu_lost: false,
+            fallback,
+            has_widened: false,
             unreported: None,
             schedule: LearningRates::of(&charter.manifest),
             own: 0,
@@ -238,11 +242,14 @@ impl TrainerEngine {
         self.trainer.engine_mut().set_ramp(steps);
     }
 
-    /// Converts a step's result. After a successful step, a lost GPU may be retried again.
-    fn worked<T>(&mut self, done: Result<T, EngineError>) -> Result<T, EngineFailure> {
-        let done = done.map_err(|error| self.failed(error))?;
-        self.gpu_lost = false;
-        Ok(done)
+    /// Warns once if the GPU engine has gone on in float32.
+    fn report_widening(&mut self) {
+        let has_widened = matches!(self.trainer.engine(), Engine::Gpu(engine) if engine.has_widened());
+        if !std::mem::replace(&mut self.has_widened, has_widened) && has_widened {
+            tracing::warn!(
+                "this model's values exceed the range of float16, so the GPU continues in float32, which is slower"
+            );
+        }
     }
 
     fn samples(&mut self, samples: &Samples, steps: usize) -> Result<Vec<u64>, EngineFailure> {
@@ -263,18 +270,14 @@ impl TrainerEngine {
         }
     }
 
-    /// Converts an engine error for the session. A lost GPU engine is replaced first: on the GPU if it came
-    /// back, otherwise on the CPU.
+    /// Converts an engine error for the session. A GPU engine that is lost or wrong is replaced first, in the best way
+    /// that is left.
     fn failed(&mut self, error: EngineError) -> EngineFailure {
         match error {
             EngineError::NonFinite(what) => EngineFailure::NotFinite(format!("the {what}")),
-            EngineError::Gpu(GpuError::Lost { .. }) => {
-                // A GPU that is lost twice without a successful step in between would keep failing.
-                let is_given_up = std::mem::replace(&mut self.gpu_lost, true);
-                if is_given_up {
-                    tracing::warn!("training continues on the CPU");
-                }
-                self.renew(!is_given_up).map_or_else(other, |()| EngineFailure::Lost(error.to_string()))
+            EngineError::Gpu(error @ (GpuError::Lost { .. } | GpuError::Failed { .. })) => {
+                self.fallback.note(&error, std::time::Instant::now());
+                self.renew(true).map_or_else(other, |()| EngineFailure::Lost(error.to_string()))
             }
             error => other(error),
         }
@@ -295,8 +298,13 @@ impl TrainerEngine {
     fn move_to(&mut self, compute: &Compute) -> Result<(), EngineSetupError> {
         let engine = self.trainer.engine();
         let base = map_base(self.base.as_deref(), engine.shape())?;
-        let engine =
-            compute.engine_for(engine.trained().clone(), *engine.options(), base, self.gpu_budget)?;
+        let engine = compute.engine_for(
+            engine.trained().clone(),
+            *engine.options(),
+            base,
+            self.gpu_budget,
+            &mut self.fallback,
+        )?;
         self.trainer.set_engine(engine);
         Ok(())
     }

@@ -31,7 +31,7 @@ impl worker::Engine for TrainerEngine {
             TrainError::Step { error, .. } => self.failed(error),
             other => EngineFailure::Other(other.to_string()),
         })?;
-        self.gpu_lost = false;
+        self.report_widening();
         Ok(report.losses)
     }
 
@@ -56,7 +56,7 @@ impl worker::Engine for TrainerEngine {
         self.unchanged()?;
         let samples = self.samples(samples, 1)?;
         let loss = self.trainer.loss(&samples);
-        self.worked(loss)
+        loss.map_err(|error| self.failed(error))
     }
 
     fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
@@ -82,7 +82,7 @@ impl worker::Engine for TrainerEngine {
         self.check(&(0..into.len()), self.trainer.engine().parameter_count())?;
         let samples = self.samples(samples, 1)?;
         let loss = self.trainer.gradient(&samples, into);
-        self.worked(loss)
+        loss.map_err(|error| self.failed(error))
     }
 
     fn records(&self) -> Option<u64> {
@@ -99,7 +99,7 @@ impl worker::Engine for TrainerEngine {
                 / table.training_rows() as f32;
             into.iter_mut().for_each(|value| *value *= weight);
         }
-        self.worked(loss)
+        loss.map_err(|error| self.failed(error))
     }
 
     fn apply_gradient(&mut self, gradient: &[f32], progress: f32) -> Result<(), EngineFailure> {
@@ -107,7 +107,7 @@ impl worker::Engine for TrainerEngine {
             return Err(EngineFailure::Other("DP-SGD runs on the CPU only".into()));
         };
         let done = engine.apply_gradient(gradient, self.schedule.learning_rate(f64::from(progress)));
-        self.worked(done)
+        done.map_err(|error| self.failed(error))
     }
 
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {

@@ -40,10 +40,10 @@ pub(crate) struct Options {
     /// The device to train on: cpu, gpu, or gpu:NAME with a name or number from `driftless devices`.
     #[arg(long, value_name = "DEVICE", default_value_t = Device::Cpu, default_value_if("report", ArgPredicate::IsPresent, "gpu"))]
     pub device: Device,
-    /// Store activations in float16 on the GPU.
-    #[arg(long)]
-    pub gpu_f16: bool,
-    /// Whether the GPU may use its matrix units [default: false, or true with --report].
+    /// Whether the GPU's products read float16 [default: true if it uses matrix units].
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub gpu_f16: Option<bool>,
+    /// Whether the GPU may use its matrix units [default: true].
     #[arg(long, value_name = "true|false")]
     pub cooperative_matrices: Option<bool>,
     /// Write a report on the GPU, with PyTorch's speed if that is installed. The default model is then gpt:small.

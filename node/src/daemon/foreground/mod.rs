@@ -146,7 +146,6 @@ impl Foreground {
             tracing::warn!(%error, "cannot write a log file");
         }
         let mut guard = Guard::open(&folder, chrono::Local::now().naive_local())?;
-        driftless_compute::allow_cooperative_matrices(guard.limits().cooperative_matrices == Some(true));
         let mut sensors = Sensors::new(folder.path());
         let first = sensors.read(guard.limits());
         guard.observe(Instant::now(), first);

@@ -50,7 +50,7 @@ pub(crate) struct Limits {
     /// Keep the machine from going to sleep when idle, while it trains on mains power [default: true].
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub keep_awake: Option<bool>,
-    /// Let a GPU use its matrix units, from the next start on. This is experimental [default: false].
+    /// Let a GPU use its matrix units, from the next start on. Without them it computes in float32 [default: true].
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub cooperative_matrices: Option<bool>,
     /// The share of all CPU cores to use on average, such as 50%.

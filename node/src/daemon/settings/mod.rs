@@ -96,8 +96,8 @@ pub(crate) struct Settings {
     /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
     #[arg(help_heading = "Compute and storage", long, value_name = "SHARE")]
     pub gpu_share: Option<Share>,
-    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
-    /// slightly.
+    /// Whether the GPU's products read float16. Without matrix units that only saves memory [default: true if the GPU has
+    /// matrix units].
     #[arg(help_heading = "Compute and storage", long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub gpu_f16: Option<bool>,
     /// Number of CPU threads [default: all cores but one].
@@ -348,7 +348,8 @@ fn with_defaults(mut settings: Settings, dir: PathBuf) -> Result<Config, ConfigE
             device: settings.device.unwrap_or_default(),
             threads: settings.threads.unwrap_or_else(|| (cores() - 1).max(1)),
             gpu_share: settings.gpu_share.unwrap_or(Share::WHOLE),
-            gpu_f16: settings.gpu_f16.unwrap_or(false),
+            gpu_f16: settings.gpu_f16,
+            matrix_units: Limits::read(&dir)?.cooperative_matrices.unwrap_or(true),
             tiles: Some(dir.join("tiles.json")),
         },
         keep_history: settings.keep_history.unwrap_or(false),

@@ -6,9 +6,11 @@ use super::*;
 use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::cpu::reduce::add_column_sums;
 use crate::gpu::Encoding;
+use crate::gpu::adapters::upload_packed;
 use crate::gpu::epilogue::Epilogue;
-use crate::gpu::matmul::Product;
-use crate::gpu::packed::Packed;
+use crate::gpu::matmul::{Multiplication, Product};
+use crate::gpu::tiles::{Tile, Tiling};
+use crate::gpu::tuner::Job;
 use crate::huggingface::{Packing, Quantization};
 
 fn array(gpu: &Gpu, values: &[f32]) -> Array {
@@ -23,26 +25,39 @@ fn values(gpu: &Gpu, array: &Array) -> Tested<Vec<f32>> {
     Ok(values)
 }
 
-/// Matrix products with every tile, with a split depth, cut into parts as a large one is, and with a symmetric result.
+/// Products that the small model does not have: with a split depth, cut into parts as a large one is, and with a symmetric result.
+/// They are in f32, and the tuner compares every other variant with these kernels.
 pub(super) fn products(gpu: &Gpu) -> Tested {
     let (plain, small) = (Product::new(133, 132, 76), Tiling::whole(Tile::Floats(32)));
-    plain.candidates(gpu).try_for_each(|tiling| product(gpu, plain, tiling))?;
-    let deep = Product::new(64, 64, 520).a_transposed();
-    // Splitting changes only a tile's constants, so one tile stands for all.
-    product(gpu, deep, deep.candidates(gpu).last().unwrap_or(small))?;
-    product(&gpu.with(|gpu| gpu.most_flops = 1e6), plain, small)?;
-    product(gpu, Product { is_symmetric: true, ..Product::new(68, 68, 12).b_transposed() }, small)
+    for side in [32, 64, 128] {
+        product(gpu, plain, Tiling::whole(Tile::Floats(side)), Packing::F32)?;
+    }
+    product(gpu, Product::new(64, 64, 520).a_transposed(), Tiling { splits: 2, ..small }, Packing::F32)?;
+    product(&gpu.with(|gpu| gpu.submission = 1e6 / gpu.speed.flops), plain, small, Packing::F32)?;
+    product(
+        gpu,
+        Product { is_symmetric: true, ..Product::new(68, 68, 12).b_transposed() },
+        small,
+        Packing::F32,
+    )
 }
 
-/// The operands are too small for f16, and grow so much that they have to be scaled again. Those of equal size are equal.
-fn product(gpu: &Gpu, product: Product, tiling: Tiling) -> Tested {
+/// Products with frozen weights of every short format.
+pub(super) fn frozen_products(gpu: &Gpu) -> Tested {
+    let quantized = [Quantization::Int8, Quantization::Nf4].map(Packing::Quantized);
+    let mut all = [Packing::F16, Packing::Bf16].into_iter().chain(quantized);
+    all.try_for_each(|packing| {
+        product(gpu, Product::new(8, 32, 64), Tiling::whole(Tile::Floats(32)), packing)
+    })
+}
+
+/// Operands of equal size are equal.
+fn product(gpu: &Gpu, product: Product, tiling: Tiling, packing: Packing) -> Tested {
     let Product { rows, columns, depth, .. } = product;
-    let [a, b] = [rows * depth, depth * columns].map(|len| {
-        (0..)
-            .zip(random(len))
-            .map(|(at, value)| value * if at < len * 3 / 7 { 1e-13 } else { 1e-8 })
-            .collect::<Vec<_>>()
-    });
+    let [a, mut b] = [rows * depth, depth * columns].map(random);
+    let (a_there, b_there) =
+        (array(gpu, &a), gpu.array_of("an operand", std::iter::once(0..b.len()), packing));
+    upload_packed(gpu, &b_there, &packing.round(&mut b));
     let (into, sums) = (gpu.array("a product", rows * columns), gpu.array("column sums", columns));
     let (mut expected, mut expected_sums) = (vec![0.0; rows * columns], vec![0.0; columns]);
     let (left, epilogue) = if product.a_transposed {
@@ -57,20 +72,10 @@ fn product(gpu: &Gpu, product: Product, tiling: Tiling) -> Tested {
     let right =
         if product.is_symmetric { left.transposed() } else { Matrix::new(&b, depth, columns, columns) };
     multiply(&mut expected, columns, Write::Replace, 1.0, left, right);
-    gpu.run([&product.dispatch_with(gpu, tiling, array(gpu, &a).all(), array(gpu, &b).all(), epilogue)]);
+    let job = Multiplication { product, operands: [a_there.all(), b_there.all()], thin: None, epilogue };
+    gpu.run([&job.dispatch(gpu, tiling, &job.buffers())]);
     compare("a matrix product", &values(gpu, &into)?, &expected)?;
     compare("a bias gradient", &values(gpu, &sums)?, &expected_sums)
-}
-
-/// Widens frozen weights of every short format.
-pub(super) fn unpacking(gpu: &Gpu) -> Tested {
-    let quantized = [Quantization::Int8, Quantization::Nf4].map(Packing::Quantized);
-    [Packing::F16, Packing::Bf16].into_iter().chain(quantized).try_for_each(|packing| {
-        let mut expected = random(2048);
-        let (bytes, into) = (packing.round(&mut expected), gpu.array("widened weights", expected.len()));
-        gpu.run([&Packed::of_bytes(gpu, packing, expected.len(), &bytes).unpack(gpu, into.all())]);
-        compare("a frozen matrix", &values(gpu, &into)?, &expected)
-    })
 }
 
 /// Encodes an update with every codec, and merges outer parameters.

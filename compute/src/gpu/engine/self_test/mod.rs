@@ -8,7 +8,6 @@ mod training;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::gpu::tiles::{Tile, Tiling};
 use crate::rng;
 use training::Trial;
 
@@ -17,8 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// A small model that stays on a GPU which has passed, for later comparisons.
 pub(super) struct Monitor {
-    /// In f32, and with cooperative matrices if they may be used.
-    trials: Vec<Trial>,
+    trial: Trial,
     due: Instant,
 }
 
@@ -28,22 +26,18 @@ pub(super) fn run(gpu: &Gpu, shape: &TrainedShape, optimizer: Optimizer) -> Resu
     let tested = || {
         kernels::products(&gpu)?;
         if shape.shape().base_count() > 0 {
-            kernels::unpacking(&gpu)?;
+            kernels::frozen_products(&gpu)?;
         }
-        let mut trials = vec![Trial::new(&gpu, shape, optimizer)?];
-        if gpu.cooperative.is_some() {
-            let on_units = gpu.with(|gpu| gpu.fixed_tiling = Some(Tiling::whole(Tile::Cooperative)));
-            trials.push(Trial::new(&on_units, shape, optimizer)?);
-        }
-        trials.iter_mut().try_for_each(Trial::passes)?;
+        let mut trial = Trial::new(&gpu, shape, optimizer)?;
+        trial.passes()?;
         match optimizer {
-            Optimizer::None => trials[0].perturbations()?,
-            _ => trials.iter_mut().try_for_each(Trial::step).and_then(|()| kernels::exchange(&gpu))?,
+            Optimizer::None => trial.perturbations()?,
+            _ => trial.step().and_then(|()| kernels::exchange(&gpu))?,
         }
-        Tested::Ok(trials)
+        Tested::Ok(trial)
     };
     match tested() {
-        Ok(trials) => Ok(Monitor { trials, due: Instant::now() + INTERVAL }),
+        Ok(trial) => Ok(Monitor { trial, due: Instant::now() + INTERVAL }),
         Err(reason) => {
             let reason = format!("it failed its self-test ({reason}), so its driver may need an update");
             Err(GpuError::Refused { adapter: gpu.adapter.name.clone(), reason }.into())
@@ -52,17 +46,16 @@ pub(super) fn run(gpu: &Gpu, shape: &TrainedShape, optimizer: Optimizer) -> Resu
 }
 
 impl GpuEngine {
-    /// Repeats a part of the self-test if it is due. A GPU that fails it counts as lost.
+    /// Repeats a part of the self-test if it is due.
     pub(super) fn monitor(&mut self) -> Result<(), GpuError> {
         let Some(monitor) = self.monitor.as_mut().filter(|monitor| monitor.due <= Instant::now()) else {
             return Ok(());
         };
         monitor.due = Instant::now() + INTERVAL;
-        monitor
-            .trials
-            .iter_mut()
-            .try_for_each(Trial::passes)
-            .map_err(|reason| self.gpu.lost(&format!("it failed a repeated self-test ({reason})")))
+        monitor.trial.passes().map_err(|reason| match reason.downcast_ref() {
+            Some(EngineError::Gpu(lost)) => lost.clone(),
+            _ => self.gpu.failed(&format!("it failed a repeated self-test ({reason})")),
+        })
     }
 }
 

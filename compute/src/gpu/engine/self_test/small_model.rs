@@ -40,7 +40,7 @@ pub(super) fn like(real: &TrainedShape) -> (TrainedShape, Gathered) {
             })
         }
     };
-    let adapters = language.adapters.map(|_| Adapters { rank: 4, alpha: 8 });
+    let adapters = language.adapters.map(|_| Adapters { rank: 8, alpha: 16 });
     let small = TrainedShape::from(Shape::from(LanguageShape { family, window: context, adapters }));
     let tokens = (0..BATCH * (context + 1)).map(|at| (at * at / 3 % vocabulary) as u32).collect();
     (small.with_token_rows(real.token_layout().map(|_| 0..4)), Gathered::Tokens(tokens))

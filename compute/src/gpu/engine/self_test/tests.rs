@@ -7,7 +7,8 @@ use naga::valid::{Capabilities, ValidationFlags, Validator};
 use super::*;
 use crate::gpu::Kernel;
 use crate::gpu::engine::tests::{GPT, LLAMA, MLP, muon};
-use crate::gpu::testing::{cooperative, gpu, has_matrix_units};
+use crate::gpu::testing::{cooperative, gpu};
+use crate::gpu::tuner::Bench;
 use crate::model::{Adapters, DecoderShape, Family, LanguageShape};
 use crate::optimizer::Sgd;
 
@@ -24,9 +25,9 @@ fn sessions() -> [(TrainedShape, Optimizer); 5] {
     ]
 }
 
-/// Emulated matrices are slow to compile, so only the smallest session has them.
+/// The session with Muon has operands in f16, and matrix units. Those are slow to compile, so the others are in f32.
 fn gpu_for(optimizer: Optimizer) -> Arc<Gpu> {
-    if has_matrix_units() || optimizer == Optimizer::None { cooperative() } else { gpu().clone() }
+    if optimizer.muon().is_some() { cooperative() } else { gpu().clone() }
 }
 
 /// A kernel's text without its shapes.
@@ -52,6 +53,19 @@ fn kernels() -> Vec<(Kernel, TrainedShape, Optimizer)> {
     found.lock().unwrap().values().cloned().collect()
 }
 
+/// The kernels that check others: the tuner's, and the probe of the matrix units.
+fn checking_kernels() -> Vec<Kernel> {
+    let found = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&found);
+    let recording = cooperative().compiling(move |kernel| {
+        noted.lock().unwrap().push(kernel.clone());
+        kernel.source.clone()
+    });
+    recording.probe(recording.cooperative.unwrap()).unwrap();
+    Bench::new(&recording, &[recording.array("values", 4).all()], 1.0);
+    found.lock().unwrap().clone()
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     FlippedSign,
@@ -73,6 +87,11 @@ fn corrupted(source: &str, fault: Fault) -> String {
         let result = match fault {
             Fault::ZeroedOutput => format!("{kind}()"),
             _ if kind == "u32" => "~value".into(),
+            _ if source.contains(&format!("alias {kind} = u32;"))
+                || source.contains(&format!("alias {kind} = vec2u;")) =>
+            {
+                format!("value ^ {kind}(0x80008000u)")
+            }
             _ => "-value".into(),
         };
         let line = |line: &str| match line.trim_start().starts_with(&format!("{name}[")) {
@@ -91,26 +110,38 @@ fn corrupted(source: &str, fault: Fault) -> String {
 
 #[test]
 fn every_kernel_is_tested_and_translates_to_msl_and_hlsl() {
-    let sources = kernels().into_iter().map(|(kernel, ..)| kernel.source);
+    let sources = kernels()
+        .into_iter()
+        .map(|(kernel, ..)| kernel)
+        .chain(checking_kernels())
+        .map(|kernel| kernel.source);
     // A device compiles only one of the two reductions.
     let [plain, subgroups] = [driftless_shaders::LANES, driftless_shaders::LANES_SUBGROUPS];
+    let [scalars, vectors] = [driftless_shaders::COOPERATIVE_SCALARS, driftless_shaders::COOPERATIVE_VECTORS];
     let sources: BTreeSet<String> = sources
         .flat_map(|source| [source.replace(subgroups, plain), source.replace(plain, subgroups)])
+        // Metal gets the arrays of scalars.
+        .map(|source| source.replace(vectors, scalars))
         .collect();
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../shaders/src")).unwrap() {
         let path = file.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert!(path.ends_with("lib.rs") || sources.iter().any(|source| source.contains(&text)), "{path:?}");
+        assert!(
+            path.ends_with("lib.rs")
+                || text == vectors
+                || sources.iter().any(|source| source.contains(&text)),
+            "{path:?}"
+        );
     }
     for source in sources {
         // Metal has only the smaller matrices, and Direct3D has none.
-        let module = naga::front::wgsl::parse_str(&source.replace("coop_mat16x16", "coop_mat8x8")).unwrap();
+        let module = naga::front::wgsl::parse_str(
+            &Kernel::new("", &[&source.replace("coop_mat16x16", "coop_mat8x8")]).unrolled(),
+        )
+        .unwrap();
         let info = Validator::new(
             ValidationFlags::all(),
-            Capabilities::SUBGROUP
-                | Capabilities::SHADER_FLOAT16_IN_FLOAT32
-                | Capabilities::SHADER_FLOAT16
-                | Capabilities::COOPERATIVE_MATRIX,
+            Capabilities::SUBGROUP | Capabilities::SHADER_FLOAT16 | Capabilities::COOPERATIVE_MATRIX,
         )
         .validate(&module)
         .unwrap();
@@ -178,26 +209,15 @@ fn small_gradients_with_the_wrong_sign_are_refused() {
 }
 
 #[test]
-fn a_gpu_whose_matrix_units_are_wrong_trains_without_them() {
-    let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
-    // A wrong operand, no scaling, and no second scaling.
-    for (right, wrong) in [
-        ("(lower, right", "(upper, right"),
-        ("LEAST_EXPONENT: u32 = 16u", "LEAST_EXPONENT: u32 = 132u"),
-        ("HEADROOM: u32 = 9u", "HEADROOM: u32 = 30u"),
-    ] {
-        let faulty = cooperative().compiling(move |kernel| kernel.source.replace(right, wrong));
-        let engine = GpuEngine::with_fallback(true, |with_units| {
-            let open = |_| Ok(if with_units { &faulty } else { gpu() }.with(|_| ()));
-            GpuEngine::fitting(open, &MLP.into(), options, None, SharedBudget::UNLIMITED, |_| ())
-        });
-        let said = engine.unwrap().cooperative_matrices();
-        assert!(said.starts_with("not used") && said.contains("a matrix product differs"), "{wrong}: {said}");
-    }
+fn matrix_units_with_a_wrong_product_are_refused() {
+    let faulty = cooperative().compiling(|kernel| kernel.source.replace("vec2f(1.0)", "vec2f(1.0, 0.5)"));
+    let units = faulty.cooperative.unwrap();
+    assert_eq!(cooperative().probe(units), Ok(units));
+    assert!(faulty.probe(units).unwrap_err().to_string().contains("its matrix units gave a wrong product"));
 }
 
 #[test]
-fn a_gpu_that_goes_wrong_during_training_is_lost() {
+fn a_gpu_that_goes_wrong_during_training_is_given_up() {
     let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::default() };
     let mut engine = GpuEngine::fitting(
         |_| Ok(gpu().with(|_| ())),
@@ -212,8 +232,8 @@ fn a_gpu_that_goes_wrong_during_training_is_lost() {
     engine.monitor.as_mut().unwrap().due = Instant::now();
     engine.begin_step(batch, 1e-3).unwrap();
     let monitor = engine.monitor.as_mut().unwrap();
-    monitor.trials[0].there.passes.forward.remove(0);
+    monitor.trial.there.program.passes.forward.remove(0);
     monitor.due = Instant::now();
     let error = engine.begin_step(batch, 1e-3).unwrap_err();
-    assert!(matches!(error, EngineError::Gpu(GpuError::Lost { .. })), "{error}");
+    assert!(matches!(error, EngineError::Gpu(GpuError::Failed { .. })), "{error}");
 }

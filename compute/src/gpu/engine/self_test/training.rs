@@ -40,7 +40,9 @@ impl Trial {
         let start = varied(&rng::initialise(shape, 1), trained.parameter_count());
         let mut cpu = CpuEngine::new(trained.clone(), options)?.in_f32();
         // A batch takes two passes, as it does when memory is short.
-        let mut there = GpuEngine::in_parts(gpu, trained, options, BATCH - 1, keep)?;
+        let engine = |gpu: &Arc<Gpu>| GpuEngine::in_parts(gpu, trained.clone(), options, BATCH - 1, keep);
+        gpu.precompile(engine)?;
+        let mut there = GpuEngine { may_widen: false, ..engine(gpu)? };
         if let Some(language) = shape.language().filter(|language| language.adapters.is_some()) {
             let base = varied(&rng::initialise(LanguageShape::whole(language.family), 2), shape.base_count());
             there.set_base(&base);
@@ -70,8 +72,7 @@ impl Trial {
     }
 
     fn rounding(&self) -> f32 {
-        let Gpu { f16, fixed_tiling, .. } = *self.there.gpu;
-        ROUNDING[usize::from(f16 || fixed_tiling.is_some_and(|tiling| tiling.tile == Tile::Cooperative))]
+        ROUNDING[usize::from(self.there.gpu.f16)]
     }
 
     fn compare_tensors(&self, what: &str, found: &[f32], expected: &[f32]) -> Tested {

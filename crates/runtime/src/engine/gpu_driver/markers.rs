@@ -3,14 +3,16 @@
 //! | The process | leaves | and the next start |
 //! |---|---|---|
 //! | ends in order, as after Ctrl-C | nothing | uses the GPU. |
-//! | crashes | [`CRASH`], which the crash handler renames from [`IN_USE`] | uses the CPU, as do later ones with that driver. |
-//! | vanishes while preparing | [`IN_USE`] | uses the CPU once, since some crashes bypass the handler or stop the machine. |
+//! | crashes | [`CRASH`], which the crash handler renames from [`IN_USE`] | falls back, as do later ones with that driver. |
+//! | vanishes while preparing | [`IN_USE`] | falls back once, since some crashes bypass the handler or stop the machine. |
 //! | vanishes while training | [`IN_USE`] | uses the GPU, since a kill or a power cut is far more likely then. |
+//!
+//! A crash in float16 rules out only float16, and one in float32 the driver. `fallback.rs` has the order of what is left.
 
 use std::sync::Mutex;
 use std::{fs, io};
 
-use driftless_compute::{DetectedGpu, cooperative_matrices_are_allowed};
+use driftless_compute::DetectedGpu;
 use serde::{Deserialize, Serialize};
 
 use super::{crash_message, lock};
@@ -26,24 +28,25 @@ struct Setup {
     backend: String,
     driver: String,
     version: String,
-    cooperative_matrices: bool,
+    #[serde(rename = "cooperative_matrices")]
+    f16: bool,
 }
 
 impl Setup {
-    fn new(gpu: &DetectedGpu, cooperative_matrices: bool) -> Setup {
+    fn new(gpu: &DetectedGpu, f16: bool) -> Setup {
         Setup {
             gpu: gpu.adapter.name.clone(),
             backend: gpu.adapter.backend.clone(),
             driver: gpu.driver.clone(),
             version: env!("CARGO_PKG_VERSION").into(),
-            cooperative_matrices,
+            f16,
         }
     }
 
     /// Whether a crash in this setup would probably happen in `next` too.
     fn predicts(&self, next: &Setup) -> bool {
         (&self.backend, &self.driver, &self.version) == (&next.backend, &next.driver, &next.version)
-            && (next.cooperative_matrices || !self.cooperative_matrices)
+            && (next.f16 || !self.f16)
     }
 }
 
@@ -53,6 +56,9 @@ struct Marker {
     #[serde(flatten)]
     setup: Setup,
     is_preparing: bool,
+    /// The crash that was recorded before, since this marker may replace its file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier: Option<Box<Marker>>,
 }
 
 impl Marker {
@@ -83,14 +89,14 @@ impl Usage {
     /// Takes over from the previous process.
     fn new(folder: Folder, setup: Setup) -> Usage {
         let left = Marker::read(&folder, IN_USE);
-        if let Some(Marker { setup: Setup { gpu, .. }, is_preparing: false }) = &left {
+        if let Some(Marker { setup: Setup { gpu, .. }, is_preparing: false, .. }) = &left {
             tracing::warn!(
                 "an earlier run ended abruptly while it trained on {gpu}. If that happens without a kill or a power cut, update \
                  the GPU's driver or use --device cpu"
             );
         }
         let message =
-            crash_message("Its next start will train on the CPU, and say how to try the GPU again.");
+            crash_message("Its next start will train in another way, and say how to try this one again.");
         driftless_platform::crash::report(
             message,
             Some([IN_USE, CRASH].map(|name| folder.path().join(name))),
@@ -103,7 +109,13 @@ impl Usage {
 
     /// Writes or removes the marker. Training goes on without it.
     fn store(&self) {
-        let marker = Marker { setup: self.setup.clone(), is_preparing: self.preparing > 0 };
+        let earlier =
+            Marker::read(&self.folder, CRASH).filter(|crash| crash.setup.version == self.setup.version);
+        let marker = Marker {
+            setup: self.setup.clone(),
+            is_preparing: self.preparing > 0,
+            earlier: earlier.map(Box::new),
+        };
         let stored = if !self.is_closed && (marker.is_preparing || self.has_trained) {
             self.folder
                 .put(IN_USE, serde_json::json!(marker).to_string().as_bytes())
@@ -118,9 +130,9 @@ impl Usage {
 }
 
 /// Records that an engine is about to be created on `gpu`. The error says why it must not be.
-pub(super) fn begin_preparing(folder: Folder, gpu: &DetectedGpu) -> Result<(), String> {
-    let (setup, mut usage) = (Setup::new(gpu, cooperative_matrices_are_allowed()), lock(&USAGE));
-    if let Some(text) = recorded_crash(&folder, gpu, setup.cooperative_matrices) {
+pub(super) fn begin_preparing(folder: Folder, gpu: &DetectedGpu, f16: bool) -> Result<(), String> {
+    let (setup, mut usage) = (Setup::new(gpu, f16), lock(&USAGE));
+    if let Some(text) = recorded_crash(&folder, gpu, f16) {
         return Err(text);
     }
     let usage = usage.get_or_insert_with(|| Usage::new(folder, setup.clone()));
@@ -157,15 +169,16 @@ fn update(change: impl FnOnce(&mut Usage)) {
     }
 }
 
-/// What happened and what to do, if a crash keeps this folder's node from using `gpu`.
-pub fn recorded_crash(folder: &Folder, gpu: &DetectedGpu, cooperative_matrices: bool) -> Option<String> {
-    let setup = Setup::new(gpu, cooperative_matrices);
-    let marker = Marker::read(folder, CRASH).filter(|marker| marker.setup.predicts(&setup))?;
+/// What happened and what to do, if a crash keeps this folder's node from using `gpu` with this number type.
+pub fn recorded_crash(folder: &Folder, gpu: &DetectedGpu, f16: bool) -> Option<String> {
+    let (setup, latest) = (Setup::new(gpu, f16), Marker::read(folder, CRASH));
+    let mut all = std::iter::successors(latest.as_ref(), |marker| marker.earlier.as_deref());
+    let marker = all.find(|marker| marker.setup.predicts(&setup))?;
     let activity = if marker.is_preparing { "prepared" } else { "trained on" };
-    let flag = if marker.setup.cooperative_matrices { "--cooperative-matrices false" } else { "--retry-gpu" };
+    let number_type = if marker.setup.f16 { " in float16" } else { "" };
     Some(format!(
-        "an earlier run crashed while it {activity} {}, probably in the GPU's driver. To try the GPU again, update its driver if \
-         you can, run `driftless set {flag}`, and restart the node",
+        "an earlier run crashed while it {activity} {}{number_type}, probably in the GPU's driver. To try the GPU again, update its driver if \
+         you can, run `driftless set --retry-gpu`, and restart the node",
         marker.setup.gpu
     ))
 }

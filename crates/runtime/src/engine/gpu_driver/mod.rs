@@ -4,16 +4,18 @@
 //! next start how that ended (`markers.rs`). Both need a [`Protection`], which only the `driftless` program has. A program that
 //! embeds the library has its own command line and signal handlers, and calls the driver directly.
 
+mod fallback;
 mod listing;
 mod markers;
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use driftless_compute::{DetectedGpu, EngineError, GpuEngine, GpuError};
+use driftless_compute::{AdapterChoice, DetectedGpu, EngineError, GpuEngine, GpuError, GpuOptions};
 
 use super::device::Device;
 use crate::store::Folder;
+pub(super) use fallback::Fallback;
 pub use listing::{LIST_COMMAND, list, print_list};
 pub use markers::{forget_crash, recorded_crash};
 
@@ -47,18 +49,32 @@ impl Drop for Protection {
 pub enum DriverError<E> {
     /// The driver crashes, or may have. The text says what happened and what to do.
     Crash(String),
+    /// The CPU is faster. The text says by how much.
+    Slow(String),
     /// The driver returned an error.
     Failed(E),
 }
 
-/// The GPU that `device` selects, or `None` for the CPU. `auto` never selects a software renderer.
-pub fn find(device: &Device) -> Result<Option<DetectedGpu>, DriverError<GpuError>> {
-    let list = || list().map_err(DriverError::Crash);
-    match device {
-        Device::Auto if may_have_gpu() => Ok(list()?.into_iter().find(|gpu| !gpu.adapter.software)),
-        Device::Auto | Device::Cpu => Ok(None),
-        Device::Gpu(choice) => choice.among(&list()?).cloned().map(Some).map_err(DriverError::Failed),
+/// The GPUs that `device` allows, the fastest kind first. `auto` never allows a software renderer, and `gpu` only if there is
+/// nothing else.
+pub(super) fn allowed(device: &Device) -> Result<Vec<DetectedGpu>, DriverError<GpuError>> {
+    let choice = match device {
+        Device::Auto if may_have_gpu() => None,
+        Device::Auto | Device::Cpu => return Ok(Vec::new()),
+        Device::Gpu(choice) => Some(choice),
+    };
+    let all = list().map_err(DriverError::Crash)?;
+    let real: Vec<DetectedGpu> = all.iter().filter(|gpu| !gpu.adapter.software).cloned().collect();
+    match choice {
+        None => Ok(real),
+        Some(AdapterChoice::Best) if !real.is_empty() => Ok(real),
+        Some(choice) => Ok(vec![choice.among(&all).map_err(DriverError::Failed)?.clone()]),
     }
+}
+
+/// The GPU that is tried first, or `None` for the CPU.
+pub fn find(device: &Device) -> Result<Option<DetectedGpu>, DriverError<GpuError>> {
+    Ok(allowed(device)?.into_iter().next())
 }
 
 /// Whether the system has a GPU device file, or the user names a driver. Otherwise probing drivers wastes a second, and some of
@@ -69,38 +85,35 @@ pub fn may_have_gpu() -> bool {
         || std::env::var_os("VK_DRIVER_FILES").is_some()
 }
 
-/// Calls `create` for the GPU that `device` selects, unless the data folder `dir` records that its driver crashes.
-/// Returns `None` if the CPU is selected.
+/// Calls `create`, unless the data folder `dir` records that the driver of `gpu` crashes with such options.
 pub(super) fn open(
-    device: &Device,
+    gpu: &DetectedGpu,
+    options: &GpuOptions,
     dir: Option<&Path>,
-    create: impl FnOnce(&DetectedGpu) -> Result<GpuEngine, EngineError>,
-) -> Result<Option<GpuEngine>, DriverError<EngineError>> {
-    let gpu = match find(device) {
-        Ok(None) => return Ok(None),
-        Ok(Some(gpu)) => gpu,
-        Err(DriverError::Crash(text)) => return Err(DriverError::Crash(text)),
-        Err(DriverError::Failed(error)) => return Err(DriverError::Failed(error.into())),
-    };
+    create: impl FnOnce() -> Result<GpuEngine, DriverError<EngineError>>,
+) -> Result<GpuEngine, DriverError<EngineError>> {
     if let Some(folder) = dir.filter(|_| Protection::exists()).and_then(|dir| Folder::open(dir).ok()) {
-        markers::begin_preparing(folder, &gpu).map_err(DriverError::Crash)?;
+        markers::begin_preparing(folder, gpu, options.uses_f16(gpu.has_matrix_units))
+            .map_err(DriverError::Crash)?;
     }
     // wgpu panics on some answers that a driver should not give.
-    let created = driftless_output::caught(|| create(&gpu))
-        .unwrap_or_else(|reason| Err(GpuError::Refused { adapter: gpu.adapter.name.clone(), reason }.into()));
+    let created = driftless_output::caught(create).unwrap_or_else(|reason| {
+        Err(DriverError::Failed(GpuError::Refused { adapter: gpu.adapter.name.clone(), reason }.into()))
+    });
     markers::end_preparing(created.is_ok());
-    let engine = created.map_err(DriverError::Failed)?;
-    *lock(&FALLBACK) = None;
-    Ok(Some(engine))
+    if created.is_ok() {
+        *lock(&FALLBACK) = None;
+    }
+    created
 }
 
-/// Warns that a session trains on the CPU although there is a GPU, and keeps the text for [`fallback_warning`].
+/// Warns that a session does not train in the best way that the GPUs offer, and keeps the text for [`fallback_warning`].
 pub(super) fn warn_of_fallback(text: String) {
     tracing::warn!("{}", WITH_DIR.get().map_or_else(|| text.clone(), |with_dir| with_dir(&text)));
     *lock(&FALLBACK) = Some(text);
 }
 
-/// Why this process's latest attempt to use a GPU ended on the CPU, if it did.
+/// Why this process's latest attempt to use a GPU fell back, if it did.
 pub fn fallback_warning() -> Option<String> {
     lock(&FALLBACK).clone()
 }

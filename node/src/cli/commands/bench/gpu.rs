@@ -22,13 +22,15 @@ pub(super) async fn run(
     adapter: &AdapterChoice,
     output: Output,
 ) -> Result<(), CommandError> {
-    gpu_driver::list().map_err(CommandError::Failed)?;
+    let gpus = gpu_driver::list().map_err(CommandError::Failed)?;
+    let has_matrix_units = adapter.among(&gpus).map_err(EngineError::from)?.has_matrix_units;
     let gpu = gpu_bench::describe(adapter).map_err(EngineError::from)?;
-    let allows_matrices = options.cooperative_matrices.unwrap_or(options.report.is_some());
-    let tries_matrices = allows_matrices && gpu["matrices"] != json!([]);
+    let (f16, matrix_units) = (options.gpu_f16, options.cooperative_matrices.unwrap_or(true));
+    let on = GpuOptions { adapter: adapter.clone(), f16, matrix_units, ..GpuOptions::default() };
+    let tries_matrices = has_matrix_units && on.allows_matrix_units();
     gpu_driver::explain_crash(match (&options.report, tries_matrices) {
         (Some(_), _) => "The report has the results up to the crash; please attach it to an issue.",
-        (None, true) => "Try it without --cooperative-matrices.",
+        (None, true) => "Try it with --cooperative-matrices false.",
         (None, false) => "Update that driver, or use --device cpu.",
     });
     let mut report = json!({
@@ -43,18 +45,17 @@ pub(super) async fn run(
         report[name] = value;
         options.report.iter().try_for_each(|path| files::write(path, format!("{report:#}\n"), &inputs))
     };
-    record("f16", options.gpu_f16.into())?;
+    record("f16", on.uses_f16(has_matrix_units).into())?;
 
     output.note(&format!(
         "training {} with batch size {} for about {} s",
         options.model, engine.batch, options.seconds
     ));
-    let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
-    let open = |with_matrices| {
-        driftless_compute::allow_cooperative_matrices(with_matrices);
+    let open = |matrix_units| {
+        let on = GpuOptions { matrix_units, ..on.clone() };
         GpuEngine::open(shape.into(), engine, &on, base.as_ref(), None)
     };
-    // What sessions use by default is measured first, so that a crash with matrix units does not lose it.
+    // The kernels in float32 are measured first, so that a crash with matrix units does not lose it.
     if tries_matrices && options.report.is_some() {
         let plain = match open(false).and_then(|opened| gpu_bench::measure(opened, options.seconds)) {
             Ok(measured) => object_of(&measured, options, engine.batch, "turned off"),
@@ -64,7 +65,7 @@ pub(super) async fn run(
         output.note("training again, with cooperative matrices");
     }
     let mut measure = || {
-        let opened = open(allows_matrices)?;
+        let opened = open(matrix_units)?;
         let matrices = opened.cooperative_matrices();
         record("self_test", "passed".into())?;
         let measured = gpu_bench::measure(opened, options.seconds)?;

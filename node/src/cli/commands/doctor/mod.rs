@@ -12,7 +12,6 @@ use clap::Args;
 use driftless_platform::machine::free_disk;
 use serde::Serialize;
 
-use crate::daemon::limits::Limits;
 use crate::error::CommandError;
 use crate::terminal::hints::with_dir;
 use crate::terminal::output::Output;
@@ -72,18 +71,18 @@ pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result
 }
 
 fn gpu(folder: &Folder) -> Finding {
-    let has_matrices =
-        Limits::read(folder.path()).is_ok_and(|limits| limits.cooperative_matrices == Some(true));
     let (gpus, crash) = match gpu_driver::list() {
         Ok(gpus) => {
-            let crash = gpus.iter().find_map(|gpu| gpu_driver::recorded_crash(folder, gpu, has_matrices));
+            let crash = |f16| gpus.iter().find_map(|gpu| gpu_driver::recorded_crash(folder, gpu, f16));
+            let without_f16 = crash(true).map(|crash| ("the GPU trains in float32", crash));
+            let crash = crash(false).map(|crash| ("a GPU is not used", crash)).or(without_f16);
             (gpus, crash)
         }
-        Err(crash) => (Vec::new(), Some(crash)),
+        Err(crash) => (Vec::new(), Some(("the CPU trains in the GPU's place", crash))),
     };
     let gpu = gpus.iter().find(|gpu| !gpu.adapter.software);
     let (verdict, text) = match (crash, gpu) {
-        (Some(crash), _) => (Verdict::Warning, format!("the CPU trains in the GPU's place, because {crash}")),
+        (Some((result, crash)), _) => (Verdict::Warning, format!("{result}, because {crash}")),
         (None, Some(gpu)) => (Verdict::Ok, format!("found {} ({})", gpu.adapter.name, gpu.adapter.backend)),
         (None, None) => (
             Verdict::Warning,

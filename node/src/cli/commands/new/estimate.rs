@@ -96,7 +96,7 @@ pub(super) fn gpu_memory(
     pytorch: Option<Choice>,
     output: Output,
 ) -> Option<String> {
-    let need = GpuNeed::of(manifest, config.compute.gpu_f16);
+    let need = GpuNeed::of(manifest, config.compute.gpu_f16 == Some(true));
     let notes = [gpu_memory::for_creator(manifest, need), need.shortage(&config.compute, pytorch)];
     notes.iter().flatten().for_each(|note| output.note(note));
     need.text().map(|need| format!("plan: a GPU needs {need}"))
