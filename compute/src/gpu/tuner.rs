@@ -46,6 +46,8 @@ pub(super) trait Job {
 struct Choice {
     variant: String,
     seconds: f64,
+    /// The number of variants that were wrong or that the driver refused.
+    left_out: usize,
 }
 
 /// What is known about one GPU and driver.
@@ -162,18 +164,18 @@ impl Gpu {
         if let Some(((report, expected), number)) = tuner.report.zip(number) {
             report(GpuStage::Tuning(number, expected));
         }
-        let (variant, seconds) = fastest(&self.again(), job, variants)?;
-        tuner.record.jobs.insert(name, Choice { variant: format!("{variant:?}"), seconds });
+        let gpu = self.again();
+        let right = checked(&gpu, job, variants)?;
+        let ((variant, seconds), left_out) = (fastest(&gpu, &right)?, variants.len() - right.len());
+        tuner.record.jobs.insert(name, Choice { variant: format!("{variant:?}"), seconds, left_out });
         tuner.keep();
         Ok(Some((variant, seconds)))
     }
 }
 
-/// Times the variants that are right.
-fn fastest<J: Job>(gpu: &Gpu, job: &J, variants: &[J::Variant]) -> Result<(J::Variant, f64), GpuError> {
-    let right = checked(gpu, job, variants)?;
-    let mut times: Vec<(J::Variant, f64)> =
-        right.iter().map(|(variant, _)| (*variant, f64::INFINITY)).collect();
+/// The fastest of these variants, with its seconds.
+fn fastest<V: Copy>(gpu: &Gpu, right: &[(V, Dispatch)]) -> Result<(V, f64), GpuError> {
+    let mut times: Vec<(V, f64)> = right.iter().map(|(variant, _)| (*variant, f64::INFINITY)).collect();
     for _ in 0..ROUNDS {
         for ((_, dispatch), (_, seconds)) in right.iter().zip(&mut times) {
             *seconds = gpu.seconds(&[dispatch])?.min(*seconds);

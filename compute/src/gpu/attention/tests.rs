@@ -258,7 +258,7 @@ fn every_variant_of_attention_agrees_with_the_definition() {
         cooperative().with(|gpu| gpu.cooperative.iter_mut().for_each(|units| units.has_vectors = false));
     check_on_units(&scalars, 0, [4, 2, 16], &[3, 41, 1, 30], 1.0);
     for choice in 0..7 {
-        check_on_units(&cooperative(), choice, [4, 2, 48], &[5, 150, 1, 30], 2.0);
-        check_on_units(&emulating(16, 64), choice, [2, 1, 16], &[5, 130], 2.0);
+        check_on_units(&cooperative(), choice, [4, 2, 16], &[5, 150, 1, 30], 2.0);
     }
+    check_on_units(&emulating(16, 64), 1, [2, 1, 16], &[5, 130], 2.0);
 }

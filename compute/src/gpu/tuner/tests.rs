@@ -3,17 +3,22 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::gpu::Kernel;
+use crate::gpu::attention::{Attention, Passed};
 use crate::gpu::epilogue::Epilogue;
 use crate::gpu::matmul::Product;
-use crate::gpu::testing::{array, gpu, values};
+use crate::gpu::testing::{array, cooperative, gpu, values};
 
 /// The device with a tuner, and with a driver that compiles `text_of` each kernel.
 fn tuning(file: Option<&Path>, text_of: impl Fn(&Kernel) -> String + Send + Sync + 'static) -> Arc<Gpu> {
+    with_tuner(&gpu().compiling(text_of), file)
+}
+
+fn with_tuner(gpu: &Gpu, file: Option<&Path>) -> Arc<Gpu> {
     let gpu_name = format!("a GPU{DRIVER}1");
     let record = file.and_then(read).and_then(|mut known| known.remove(&gpu_name));
     let record = record.unwrap_or(Record { speed: Speed::ASSUMED, jobs: BTreeMap::new() });
     let tuner = Tuner { gpu_name, record, file: file.map(Path::to_owned), report: None };
-    gpu().compiling(text_of).with(|gpu| gpu.tuner = Some(Arc::new(Mutex::new(tuner))))
+    gpu.with(|gpu| gpu.tuner = Some(Arc::new(Mutex::new(tuner))))
 }
 
 /// The kernel that is chosen for a product of ones, after its result has been checked.
@@ -82,4 +87,47 @@ fn a_job_is_tuned_once_and_a_new_driver_replaces_the_choices_of_the_old() {
     let (first, second) = (start(), start());
     assert_eq!((first.1, second), (true, (first.0, false)));
     assert_eq!(Vec::from_iter(read(&file).unwrap().into_keys()), ["a GPU, driver 1", "another, driver 0"]);
+}
+
+/// The check must not take rounding for a fault. It would leave a right GPU with its slow kernels, and no result would show that.
+#[test]
+#[ignore = "compiles dozens of kernels; `./test long gpu-self-test` runs it"]
+fn every_variant_on_matrix_units_passes_the_check_unless_it_is_miscompiled() {
+    let left_out = |gpu: &Gpu| {
+        let gpu = with_tuner(gpu, None);
+        let [qkv, gradients, outputs, of_outputs] =
+            [64, 64, 32, 32].map(|width| gpu.operands("values", 300 * width));
+        let [firsts, ends, logarithms, means, weights] =
+            [300, 300, 600, 600, 32 * 64].map(|len| gpu.array("values", len));
+        let [qkv, gradients, outputs, output_gradients] =
+            [&qkv, &gradients, &outputs, &of_outputs].map(|array| array.all());
+        let (firsts, ends, logarithms) = (firsts.all(), ends.all(), logarithms.all());
+        let attention =
+            Attention { sequences: 2, length: 150, heads: 2, key_heads: 1, depth: 16, rotated: 16 };
+        let make = || {
+            attention.forward(&gpu, qkv, firsts, outputs, logarithms);
+            attention.backward(
+                &gpu,
+                Passed { qkv, firsts, ends, outputs, logarithms, output_gradients },
+                None,
+                means.all(),
+                gradients,
+            );
+            let gated = Epilogue::SwiGlu { expanded: qkv, active: output_gradients };
+            Product::new(300, 64, 32).b_transposed().dispatch(&gpu, outputs, weights.all(), gated);
+        };
+        gpu.allocating(make).unwrap();
+        let tuner = gpu.tuner().unwrap();
+        tuner.record.jobs.values().map(|choice| choice.left_out).collect::<Vec<_>>()
+    };
+    assert_eq!(left_out(&cooperative()), [0; 4]);
+    // Two variants have both constants. Their gradients of keys are too small by a twentieth.
+    let is_faulty = |kernel: &Kernel| {
+        kernel.source.contains("DOWN: u32 = 1u") && kernel.source.contains("ACROSS: u32 = 2u")
+    };
+    let faulty = cooperative().compiling(move |kernel| match is_faulty(kernel) {
+        true => kernel.source.replace("(&key_gradients, SCALE", "(&key_gradients, 0.95 * SCALE"),
+        false => kernel.source.clone(),
+    });
+    assert_eq!(left_out(&faulty), [0, 2, 0, 0]);
 }
