@@ -288,8 +288,8 @@ RELEASE_PARTS = {
     "methods/streaming": methods("streaming-h15,streaming-h15-muon,synchronous-adamw"),
     "limits/disk": replace(limit("disk --heights=100000"), minutes=17),
     "gpu-self-test": Part(
-        "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. With cooperative "
-        "matrices, 300 steps end within 0.01 of the loss in f32.",
+        "The self-test refuses a flipped sign, a skipped tile and a zeroed output in each kernel. Every variant "
+        "on matrix units is right, and with them 300 steps end within 0.01 of the loss in f32.",
         engines.gpu_self_test,
         "micromamba",
         build_unit_tests,

@@ -15,7 +15,7 @@ pub fn pytorch(gpu: Option<&DetectedGpu>) -> Option<String> {
     pytorch_on(name, std::env::consts::OS, std::env::consts::ARCH)
 }
 
-/// PyTorch is faster on NVIDIA's GPUs, whose matrix units it uses in full.
+/// On NVIDIA's GPUs, PyTorch has instructions that WGSL cannot reach.
 fn pytorch_on(gpu: &str, system: &str, architecture: &str) -> Option<String> {
     let is_nvidia =
         ["nvidia", "geforce", "quadro", "tesla"].iter().any(|name| gpu.to_lowercase().contains(name));
@@ -30,7 +30,7 @@ fn pytorch_on(gpu: &str, system: &str, architecture: &str) -> Option<String> {
     };
     is_nvidia.then(|| {
         format!(
-            "PyTorch trains a language model an estimated 2 to 3 times as fast on an NVIDIA GPU. To use it, {install}. Then install \
+            "PyTorch probably trains a language model faster on an NVIDIA GPU. To use it, {install}. Then install \
              the Driftless wheel in the same environment, and run `pip install numpy safetensors accelerate peft transformers`. Its \
              `driftless` then chooses PyTorch"
         )

@@ -81,8 +81,9 @@ impl worker::Engine for TrainerEngine {
         self.unchanged()?;
         self.check(&(0..into.len()), self.trainer.engine().parameter_count())?;
         let samples = self.samples(samples, 1)?;
-        let loss = self.trainer.gradient(&samples, into);
-        loss.map_err(|error| self.failed(error))
+        let loss = self.trainer.gradient(&samples, into).map_err(|error| self.failed(error))?;
+        self.report_widening();
+        Ok(loss)
     }
 
     fn records(&self) -> Option<u64> {
