@@ -183,7 +183,9 @@ pub(crate) async fn train(
     let table = Table::new(output, stage.facts);
     let totals = Processes::new(stage, table, output, signals).run().await?;
     let summary = Summary::of(&totals, &dirs, &site_statistics(&totals, &dirs)?);
-    if !totals.facts.sites && losses_differ(&totals) {
+    // A GPU rounds differently from the CPU and from other GPUs.
+    let is_on_cpus = options.device.iter().all(|device| *device == Device::Cpu);
+    if is_on_cpus && !totals.facts.sites && losses_differ(&totals) {
         output.note(
             "warning: peers computed different validation losses for the same state; the first is shown",
         );
