@@ -42,7 +42,10 @@ def gpu_self_test() -> Findings:
     """Debian's software renderer has no cooperative matrices, and conda-forge's does."""
     yield from run("micromamba create --quiet --yes --prefix ./mesa --channel conda-forge mesa-lavapipe>=26.2")
     driver = next(Path("mesa/share/vulkan/icd.d").resolve().glob("lvp_icd*"))
-    unit_tests("gpu::matmul gpu::attention gpu::tuner f16_tests cooperative_matrices_end_at every_fault", {"VK_DRIVER_FILES": str(driver)})
+    unit_tests(
+        "gpu::matmul gpu::attention gpu::tuner f16_tests cooperative_matrices_end_at every_fault",
+        {"VK_DRIVER_FILES": str(driver)},
+    )
 
 
 def against_pytorch() -> Findings:
